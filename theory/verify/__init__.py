@@ -5,6 +5,7 @@ check, obligations           a derivation against its theorem, and its side cond
 basis, identities, witness   what a proof rests on, and runs that test its side conditions
 soundness, samplers          the axioms on random instances
 settings, measures           whether a setting does what it says, and the quantity that is bounded
+lines                        each line of a derivation as a number on runs, without the rules
 search                       a counterexample to the statement, without the proof
 suite, stages, slopes        trials, per-step inequalities and measured rates
 error_rate                   how often those statistical tests err

@@ -2,7 +2,8 @@
 
 On a correct installation, a verdict is wrong if an inequality that holds is rejected (a false
 alarm), or if a negative control is not (a miss). Half of `ERROR_RATE` goes to each kind, and is
-divided equally among its tests. By the union bound, the tests need not be independent.
+divided equally among its tests. By the union bound, the tests need not be independent. The false
+alarms include those about the lines of proofs, which take their share first.
 
 Both probabilities are those of Student's t test, which takes the mean over seeds to be normal.
 """
@@ -12,9 +13,11 @@ from functools import cache
 from itertools import count
 from math import sqrt
 
+from theory.catalogue import THEOREMS
 from theory.common import choices
 from theory.testbed.recursions.compressed import RANDOM_COMPRESSORS
 from theory.testbed.trial import Trial
+from theory.verify.lines.verdict import FALSE_ALARM
 from theory.verify.suite import STEP_INEQUALITIES, TRIALS
 
 ERROR_RATE = 0.005  # of one `make verify-theory`
@@ -24,12 +27,18 @@ MIN_EFFECT = 2.0
 SEEDS_WITHOUT_RANDOMNESS = 2  # equal runs, whose confidence intervals have no width
 
 
+def false_line_probability() -> float:
+    """Return a bound on the probability that a true line of the catalogue is called false."""
+    return FALSE_ALARM * len(THEOREMS)
+
+
 def false_alarm_level() -> float:
     """Return the probability with which one test rejects an inequality that is attained."""
     regular = [trial for trial in TRIALS if trial.control is None]
     steps_of_proofs = sum(len(STEP_INEQUALITIES[trial.theorem].by_name) for trial in regular)
     bounds = len(regular)
-    return ERROR_RATE / 2 / (JUDGEMENTS * (steps_of_proofs + bounds))
+    left_for_trials = ERROR_RATE / 2 - false_line_probability()
+    return left_for_trials / (JUDGEMENTS * (steps_of_proofs + bounds))
 
 
 def coverage() -> float:

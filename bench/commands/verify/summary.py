@@ -45,6 +45,11 @@ def theory_counts(reports: Sequence[TheoremReport]) -> list[Count]:
     searches = [proof.search for proof in proofs]
     return [
         Count.of((report.ok for report in reports), "theorems pass their proofs and NumPy trials"),
+        Count(
+            sum(proof.lines.num_tested - bool(proof.lines.failure) for proof in proofs),
+            sum(proof.lines.num_tested for proof in proofs),
+            "lines of proofs hold as numbers on runs",
+        ),
         Count.of(
             (not (search.untested or search.refuted) for search in searches),
             "statements withstand a search for a counterexample",
@@ -189,7 +194,7 @@ class Results:
 
     def main_counts(self) -> list[Count]:
         """Return the counts of the short output, whose descriptions need no manual."""
-        _, searches, _, mutants, _ = theory_counts(self.reports)
+        _, lines, searches, _, mutants, _ = theory_counts(self.reports)
         runs = [run for entry in self.entries for run in entry["mpi"]["runs"]]
         controls = [control.ok for report in self.reports for control in report.controls]
         controls += [
@@ -202,6 +207,7 @@ class Results:
                 (report.symbolic.is_derived for report in self.reports),
                 "bounds were derived again from their assumptions; SymPy checked the algebra.",
             ),
+            lines._replace(description="lines of these derivations held as numbers on test runs."),
             searches._replace(
                 description="bounds withstood a numerical search for a counterexample."
             ),

@@ -27,7 +27,7 @@ def failures_in(name, **fields):
     theorem = THEOREMS[name]
     setting = theorem.setting.extended(**fields)
     own = replace(theorem, statement="Mine.", setting=setting, tuned=None, reductions=())
-    return " ".join(check(own, mutants=False, search=None).failures)
+    return " ".join(check(own, mutants=False, search=None, lines=None).failures)
 
 
 def test_every_shipped_axiom_declares_its_settings():

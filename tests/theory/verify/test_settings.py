@@ -21,7 +21,7 @@ def failures_with(name, **fields):
     theorem = THEOREMS[name]
     setting = theorem.setting.extended(**fields)
     own = replace(theorem, statement="Mine.", setting=setting, tuned=None, reductions=())
-    return " ".join(check(own, mutants=False, search=None).failures)
+    return " ".join(check(own, mutants=False, search=None, lines=None).failures)
 
 
 @pytest.mark.parametrize(

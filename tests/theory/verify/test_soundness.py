@@ -49,7 +49,7 @@ def problems(name, derive=None, **changes):
             assumes=frozenset(proof.assumptions_used),
             perturbation=proof.perturbation,
         )
-    return " ".join(check(theorem, mutants=False, search=None).failures)
+    return " ".join(check(theorem, mutants=False, search=None, lines=None).failures)
 
 
 def descend(proof, step=-gam * (g + xi), start=Delta):
@@ -239,7 +239,9 @@ def test_a_server_with_one_objective_must_assume_it(name):
     theorem = replace(
         THEOREMS[name], assumes=THEOREMS[name].assumes - {Assumption.IDENTICAL_OBJECTIVES}
     )
-    assert "IDENTICAL_OBJECTIVES" in " ".join(check(theorem, mutants=False, search=None).failures)
+    assert "IDENTICAL_OBJECTIVES" in " ".join(
+        check(theorem, mutants=False, search=None, lines=None).failures
+    )
 
 
 def test_statement_must_match_the_proof():

@@ -33,7 +33,7 @@ def problems(factor, start=Delta):
 
     bound = (2 * start / (gam * T) + factor**2 * gam * L * sigma2 / n) / (2 - gam * L)
     theorem = replace(BSP, derive=derive, bound=bound, tuned=None, reductions=())
-    return " ".join(check(theorem, mutants=False, search=None).failures)
+    return " ".join(check(theorem, mutants=False, search=None, lines=None).failures)
 
 
 def hash_of(theorem):

@@ -35,7 +35,12 @@ from theory.testbed.recursions.compressed import RANDOM_COMPRESSORS
 from theory.testbed.trial import Trial
 from theory.theorem import Theorem
 from theory.verify.measures import is_average
-from theory.verify.search.problems import CONSTANT, PiecewiseQuadratic, Profile
+from theory.verify.search.problems import (
+    CONSTANT,
+    PiecewiseQuadratic,
+    Profile,
+    WeightedPiecewiseQuadratic,
+)
 from theory.verify.search.space import Point
 
 # With any of these parameters or fields, workers hold different models.
@@ -77,8 +82,9 @@ class Instance(Trial):
 
     def oracle(self) -> Problem:
         """Return the problem."""
-        is_weighted = self.gossip == choices.STALE_GOSSIP
-        return self.weighted(self.objective) if is_weighted else self.objective
+        if self.gossip != choices.STALE_GOSSIP:
+            return self.objective
+        return WeightedPiecewiseQuadratic.of(self.objective, self.weighted(self.objective).order)
 
     @property
     def seed_range(self) -> Sequence[int]:

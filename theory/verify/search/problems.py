@@ -16,6 +16,7 @@ import numpy as np
 from theory import symbols
 from theory.common import choices
 from theory.testbed import Floats, Problem
+from theory.testbed.weights import WeightedProblem
 
 NORMAL = "normal"
 CONSTANT = "constant"  # all bias, and no variance
@@ -158,3 +159,13 @@ class PiecewiseQuadratic(Problem):
             "G2": float(by_worker.sum()) / self.n,
             "Gmax2": float(by_worker.max()),
         }
+
+
+class WeightedPiecewiseQuadratic(WeightedProblem):
+    """One gradient of a `PiecewiseQuadratic` per step, with equal shares."""
+
+    problem: PiecewiseQuadratic
+
+    def above_tangents(self, y: Floats) -> Floats:
+        """Return each f_i(y) less its tangent at x*. A quadrature would err at phi's kinks."""
+        return np.asarray(self.problem.a @ self.problem.profile.value(y).swapaxes(-1, -2))

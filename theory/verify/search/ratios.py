@@ -84,15 +84,9 @@ class Experiment:
         except ValueError as error:  # such as a graph that n workers cannot form
             raise Inadmissible(str(error)) from None
 
-        # The manual prints a server's Pw workers as n, which otherwise counts a step's gradients.
-        if choices.NUM_WORKERS in values and choices.NUM_WORKERS not in theorem.symbol_names:
-            values["n"] = values[choices.NUM_WORKERS]
-
-        # The run gives the final Fd.
-        provisional = {choices.DISTANCE_BOUND: inf} if instance.sqrt_schedule else {}
-        hypotheses.require_hypotheses(theorem, instance, values | provisional)
+        hypotheses.admit(theorem, instance, values)
         draws = FreshDraws(int(self._rng.integers(2**62)), rng=self._rng, models=instance.models)
-        fields = self._choose_step(instance, values, point)
+        fields = choose_step(self._conditions, self._setting, instance, values, point)
         instance = replace(instance, seeds=runs if instance.is_random else 1, draws=draws, **fields)
 
         self.work += _work(instance, runs)
@@ -114,27 +108,32 @@ class Experiment:
             raise Inadmissible("the error or the bound overflows")
         return Sides(errors, bound, _rounding(theorem.measure, instance), values, instance)
 
-    def _choose_step(
-        self, instance: Instance, values: dict[str, float], point: Point
-    ) -> dict[str, Any]:
-        """Return the trial's fields for the step size, and add its symbols to `values`."""
-        try:
-            step = self._conditions.step_size(instance, values, point)
-        except (ValueError, TypeError, ArithmeticError) as error:  # TypeError: a complex number
-            raise Inadmissible(str(error)) from None
-        if not 0 < step < inf:
-            raise Inadmissible("the prescribed step size is not positive and finite")
-        constants = hypotheses.step_constants(step, values)
 
-        if instance.sqrt_schedule is not None:
-            return {"sqrt_schedule": self._setting.trial_fields.get("sqrt_schedule", step)}
-        if instance.step_offset is None:
-            values |= {"gam": step, "eta": constants["eta"]}
-            return {"lr": step}
-        if "a" not in constants:
-            raise Inadmissible("the step sizes need mu")
-        values["a"] = self._setting.trial_fields.get("step_offset", constants["a"])
-        return {"step_offset": values["a"]}
+def choose_step(
+    conditions: hypotheses.Conditions,
+    setting: ProofSetting,
+    instance: Instance,
+    values: dict[str, float],
+    point: Point,
+) -> dict[str, Any]:
+    """Return the trial's fields for the step size, and add its symbols to `values`."""
+    try:
+        step = conditions.step_size(instance, values, point)
+    except (ValueError, TypeError, ArithmeticError) as error:  # TypeError: a complex number
+        raise Inadmissible(str(error)) from None
+    if not 0 < step < inf:
+        raise Inadmissible("the prescribed step size is not positive and finite")
+    constants = hypotheses.step_constants(step, values)
+
+    if instance.sqrt_schedule is not None:
+        return {"sqrt_schedule": setting.trial_fields.get("sqrt_schedule", step)}
+    if instance.step_offset is None:
+        values |= {"gam": step, "eta": constants["eta"]}
+        return {"lr": step}
+    if "a" not in constants:
+        raise Inadmissible("the step sizes need mu")
+    values["a"] = setting.trial_fields.get("step_offset", constants["a"])
+    return {"step_offset": values["a"]}
 
 
 def _work(instance: Instance, runs: int) -> float:

@@ -1,6 +1,6 @@
 """An instance of the search in words, with the numbers that are needed to run it again."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import groupby
 
 from theory.common import choices
@@ -22,14 +22,18 @@ def describe(theorem: Theorem, sides: Sides, error: float) -> str:
     """Return both sides of the statement, and in parentheses the instance."""
     instance = sides.instance
     left = "the expected error is at least" if instance.is_random else "the error is"
-    names = (theorem.symbol_names | {"n", "T", "gam", choices.NUM_WORKERS}) & sides.values.keys()
-    values = [f"{name} = {sides.values[name]:.4g}" for name in sorted(names)]
+    details = describe_instance(theorem, instance, sides.values)
+    return f"{left} {error:.4g} and the bound {sides.bound:.4g} ({details})"
+
+
+def describe_instance(theorem: Theorem, instance: Instance, values: Mapping[str, float]) -> str:
+    """Return the values of the theorem's symbols, the algorithm's options and the problem."""
+    names = (theorem.symbol_names | {"n", "T", "gam", choices.NUM_WORKERS}) & values.keys()
+    given = [f"{name} = {values[name]:.4g}" for name in sorted(names)]
     for name in _OPTIONS:
         if name not in names and getattr(instance, name) != getattr(Instance, name):
-            values.append(f"{name} = {getattr(instance, name)}")
-
-    details = "; ".join([", ".join(values), *_problem(instance)])
-    return f"{left} {error:.4g} and the bound {sides.bound:.4g} ({details})"
+            given.append(f"{name} = {getattr(instance, name)}")
+    return "; ".join([", ".join(given), *_problem(instance)])
 
 
 def _problem(instance: Instance) -> Iterator[str]:
