@@ -1,10 +1,11 @@
 """The rates of users' variants, as one picture and as a section of the report."""
 
+import re
 from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from bench.html.markup import Markup, element, figure, intro, join
+from bench.html.markup import STYLE, Markup, element, figure, intro, join
 from bench.html.pictures import Axes, PlotLine, legend, line_style, panel, standalone_svg
 from bench.html.tables import data_table, scrollable
 from bench.output.variant_rates import LEGEND, Point, VariantRates, notes, summary, table_rows
@@ -50,7 +51,11 @@ def _lines(
 def picture(records: Sequence[VariantRates]) -> str:
     """Return an SVG document. Its panels share one legend, which may be as wide as both."""
     first, (title, plot, _) = _panels(records)
-    return standalone_svg([first, (title, plot, [])], CAPTION)
+    document = standalone_svg([first, (title, plot, [])], CAPTION)
+
+    # Many programs other than browsers know no CSS variables, so put in those of the light theme.
+    theme = dict(re.findall(r"--(\w+): ([^;]+);", STYLE[: STYLE.index("}")].replace('"', "'")))
+    return re.sub(r"var\(--(\w+)\)", lambda match: theme.get(match[1], match[0]), document)
 
 
 def sections(records: Sequence[VariantRates], with_plots: bool) -> list[tuple[str, str, Markup]]:
