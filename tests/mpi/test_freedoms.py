@@ -18,6 +18,7 @@ from mpiddl.runtime.common_start import CommonStart
 from mpiddl.runtime.param_writes import ParamWrites
 from tests import freedoms
 from tests.freedoms import COMPONENTS, FREEDOMS, LONG, MEDIUM, SHORT, differs, variants_with
+from tests.launcher import wait_until
 from tests.sampling import sweep
 
 pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.filterwarnings("ignore")]
@@ -419,6 +420,14 @@ def test_a_pipeline_gives_the_same_bits_whichever_rank_is_late(comm, assigns, mo
     assert not depends_on_timing()
     monkeypatch.setattr(asynchronous_start, "PipelineStart", asynchronous_start.AsynchronousStart)
     assert depends_on_timing()
+
+
+def test_a_pipeline_has_compared_its_start_without_a_further_step(comm):
+    """So the step that applies the first mean needs no answer from a worker that is busy then."""
+    with mpiddl.Trainer(weights(SHORT), "ssp:1,period=2 / allreduce / sgd:0.1", comm) as trainer:
+        assign(trainer, weights(SHORT, shift=1))
+        trainer.step(weights(SHORT))
+        wait_until(lambda: trainer._common_start._assigned is None, "the weights are compared")
 
 
 @pytest.mark.parametrize("early", [0, 1])
