@@ -41,6 +41,7 @@ NOTATION = {
     "worst": SymbolDef("the largest noise", lambda r: np.maximum.accumulate(sq_norm(r.noise))),
     "scaled": SymbolDef("|xi| xi", lambda r: r.noise * np.sqrt(sq_norm(r.noise))),
     "fifth": SymbolDef("the fifth worker's model", lambda r: r.x[:, [4]]),
+    "six": SymbolDef("a vector of six entries", lambda r: np.ones(6)),
 }
 
 
@@ -113,6 +114,7 @@ def test_a_corner_is_tested_if_the_domain_admits_it(name, value, condition):
     [
         ("gd-convex", [n >= 300], 299 - n),
         ("gd-convex", [sp.Eq(n, 37), T >= 5 * n], 184 - T),
+        ("gd-convex", [sp.factorial(n) >= 100], 4 - n),
         ("local-gd-bias", [H >= 40], 39 - H),
         pytest.param("asgd-convex", [workers >= 1000], 999 - workers, marks=pytest.mark.slow),
         ("ef21", [10 * delta <= 1], 5 * delta - 1),
@@ -240,6 +242,9 @@ def test_a_line_without_notation_is_untested():
 def test_a_notation_for_other_sizes_is_tested_at_those():
     assert with_further_line("gd-convex", "fifth").lines.untested
     assert not with_further_line("gd-convex", "fifth", n >= 5).lines.untested
+
+    product = lemmas.cross_term(Vector.mean("six"), Vector.mean("h"))
+    assert evaluated(variant("gd-convex"), Inequality(Form.of(product)), brief=True).untested
 
 
 @pytest.mark.slow

@@ -69,6 +69,12 @@ class Meaning:
 
     def total(self, form: Form, scope: Scope) -> Total:
         """Return `form` wherever `scope` claims that it is at least 0. Raises `NoValue`."""
+        try:
+            return self._total(form, scope)
+        except ValueError as error:  # a user's notation may have the shapes of other runs
+            raise NoValue("the shapes of a line's names do not fit each other") from error
+
+    def _total(self, form: Form, scope: Scope) -> Total:
         value = size = weight = self._in_scope(np.zeros((1, 1, self._steps.size)), scope)
         for atom, coefficient in form.terms.items():
             factor = self._coefficient(coefficient, at_read=scope is Scope.READ)
@@ -140,7 +146,8 @@ class Meaning:
             return self._defined(name)
 
         try:
-            by_run = np.stack([self._notation[name.name].value(run) for run in self._runs])
+            value = self._notation[name.name].value
+            by_run = np.stack([value(run) + run.scalar(0) for run in self._runs], dtype=float)
         except Exception as error:  # the notation may be a user's, and written for other sizes
             raise NoValue(f"{name} has no value on the runs") from error
         return by_run.reshape(len(by_run), -1, *by_run.shape[-3:])
