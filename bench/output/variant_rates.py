@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 from itertools import zip_longest
@@ -136,19 +136,25 @@ def notes(record: VariantRates) -> Iterator[str]:
     if record.diverged_runs:
         yield f"Runs that diverged, and whose step size is skipped: {record.diverged_runs}."
 
-    for name, points in record.series.items():
-        if steps := ", ".join(str(point.steps) for point in points if point.at_grid_edge):
-            yield (
-                f"The best step size {name} is at the end of the grid for T = {steps}, so "
-                "another may do better."
-            )
-        if steps := ", ".join(str(point.steps) for point in points if point.on_plateau):
-            advice = LONGER_RUNS if points[-1].on_plateau else ""
-            yield (
-                f"The error {name} is mostly on the function's plateau for T = {steps}: far from "
-                f"the minimum, it is 0.25 for any method.{advice}"
-            )
+    if where := _where(record, lambda point: point.at_grid_edge):
+        yield f"The best step size is at the end of the grid {where}. Another may do better."
+    if where := _where(record, lambda point: point.on_plateau):
+        stays = any(point.on_plateau for points in record.series.values() for point in points[-1:])
+        yield (
+            f"The error is mostly on the function's plateau {where}. Far from the minimum, it is "
+            f"0.25 for any method.{LONGER_RUNS if stays else ''}"
+        )
     yield from (f"warning: {warning}" for warning in record.warnings)
+
+
+def _where(record: VariantRates, applies: Callable[[Point], bool]) -> str:
+    """Name the points to which something applies, as in "with noise at T = 128, 256"."""
+    places = []
+    for name, points in record.series.items():
+        if steps := [str(point.steps) for point in points if applies(point)]:
+            at = "every T" if len(steps) == len(points) else f"T = {', '.join(steps)}"
+            places.append(f"{name} at {at}")
+    return ", and ".join(places)
 
 
 def print_rates(console: Console, record: VariantRates) -> None:

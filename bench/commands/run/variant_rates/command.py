@@ -19,6 +19,7 @@ from bench.output import variant_rates as output
 from bench.output.console import Progress
 from bench.output.files import write, write_text
 from bench.output.variant_rates import VARIANT_RATES_FILE, VariantRates
+from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -75,7 +76,10 @@ def _plan(options: Options) -> list[VariantStudy]:
 def _saved_records(folder: Path | None) -> list[VariantRates]:
     from bench.html.results import read_variant_rates  # rank 0 only
 
-    return [] if folder is None else read_variant_rates(folder)
+    try:
+        return [] if folder is None else read_variant_rates(folder)
+    except ConfigurationError as error:
+        raise ConfigurationError(f"{error}, without that file or with another --out") from None
 
 
 def _save(folder: Path, record: VariantRates) -> list[Path]:

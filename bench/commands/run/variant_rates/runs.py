@@ -36,7 +36,7 @@ class Outcome(NamedTuple):
 
     errors: Array | None  # see `HardProblem.mean_errors`; None if the run diverged
     lead: int  # in steps
-    warnings: list[str]
+    warnings: dict[str, str]  # by the line that gave each, since their numbers vary between runs
 
 
 def library_run(trial: Trial) -> Run:
@@ -82,4 +82,9 @@ def run_trial(trial: Trial) -> Outcome:
         except MpiddlError as error:
             where = f"{trial.spec.short_text} on {trial.workers} workers"
             raise ConfigurationError(f"{where} cannot be measured: {error}") from None
-    return Outcome(errors, problem.lead, [str(warning.message) for warning in caught])
+
+    texts = {
+        f"{one.filename}:{one.lineno}": f"on {trial.workers} workers, {one.message}"
+        for one in caught
+    }
+    return Outcome(errors, problem.lead, texts)

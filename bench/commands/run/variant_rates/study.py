@@ -1,5 +1,6 @@
 """The runs that measure a variant's rates, and the record of their outcomes."""
 
+from collections import ChainMap
 from collections.abc import Mapping
 from dataclasses import replace
 from math import floor, isfinite, log2
@@ -57,7 +58,7 @@ class VariantStudy:
 
         sync = self.spec.parsed.sync
         lead = max(outcome.lead for outcome in outcomes.values())
-        warnings = (text for outcome in outcomes.values() for text in outcome.warnings)
+        first_warnings = ChainMap(*(outcome.warnings for outcome in outcomes.values()))
         return VariantRates(
             variant=self.spec.short_text,
             seed=self.seed,
@@ -68,7 +69,7 @@ class VariantStudy:
             proved=_proved_powers(self.noise[0]),
             lead_steps=None if isfinite(sync.staleness) else lead,
             diverged_runs=sum(outcome.errors is None for outcome in outcomes.values()),
-            warnings=[*dict.fromkeys(warnings)],
+            warnings=[*first_warnings.values()],
         )
 
 

@@ -31,7 +31,7 @@ def record_of(study, error, plateau_share=0.0):
     for trial in study.trials:
         errors = [error(trial, T) for T in trial.horizons]
         parts = None if None in errors else np.outer(errors, [1, plateau_share])
-        outcomes[trial] = Outcome(parts, lead=1, warnings=[])
+        outcomes[trial] = Outcome(parts, lead=1, warnings={})
     return study.record(outcomes)
 
 
@@ -152,11 +152,13 @@ def test_a_step_size_that_diverges_is_skipped():
     assert "diverges" in table_rows(hopeless)[-1]
 
 
+@pytest.mark.slow
 def test_the_library_reports_divergence_and_its_warnings():
-    trial = study_of("bsp / gossip:ring / ef+topk:0.01", 16).noise[0]
-    assert "likely to diverge" in " ".join(run_trial(trial).warnings)
-    assert run_trial(trial._replace(step_size=1e308)).errors is None
-    assert run_trial(study_of("bsp", 16).noise[0]).warnings == []
+    study = study_of("bsp / gossip:ring / ef+topk:0.01", 16)
+    (warning,) = study.record({trial: run_trial(trial) for trial in study.trials}).warnings
+    assert "likely to diverge" in warning
+    assert run_trial(study.noise[0]._replace(step_size=1e308)).errors is None
+    assert not run_trial(study_of("bsp", 16).noise[0]).warnings
 
 
 def test_a_variant_gets_the_workers_that_it_needs(tmp_path):
@@ -191,6 +193,7 @@ def test_the_report_and_the_picture_keep_text_as_text(tmp_path):
     texts = "".join(ElementTree.fromstring(picture([record, diverged])).itertext())
     assert "<b>$x$" in texts
     assert "other" in texts
+    assert "other" in picture([diverged])  # with no point to draw
 
     write(tmp_path / "variant_rates.json", [asdict(diverged), asdict(record)])
     for _ in range(2):
