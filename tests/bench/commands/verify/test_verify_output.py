@@ -110,6 +110,21 @@ def test_the_bookkeeping_is_in_the_report_and_in_the_verbose_output(output):
         assert text not in short
 
 
+@pytest.mark.slow
+def test_the_file_of_rates_begins_with_the_table_of_the_methods(monkeypatch, tmp_path, capsys):
+    monkeypatch.chdir(tmp_path)
+    verify_theory.THEORY_FILE.parent.mkdir()
+    verify_theory.THEORY_FILE.write_text("[]")
+    assert verify_theory._write_rates() == []
+
+    verify_theory.theory_command(["rates"])
+    methods = capsys.readouterr().out
+    written = verify_theory.RATES_FILE.read_text("utf-8")
+    assert written.startswith(methods)
+    assert "Local error feedback" in methods
+    assert "bsp-nonconvex" in written.removeprefix(methods)
+
+
 def test_what_was_left_out_is_said(output):
     unsearched = theorem_report(search=SearchResult(untested="its runs are too long"))
     _, text = output("--quick", tasks={NAME: unsearched})
@@ -144,6 +159,7 @@ OWN_FAILURES = {
         ("too small", {"tasks": {"compressor constants": ["too small"]}}, "UNDECIDED UNDECIDED"),
         ("exit code 9", {"exit_code": 9}, "UNDECIDED UNDECIDED"),
         ("exit code 0", {"writes": False}, "UNDECIDED UNDECIDED"),
+        ("theory rates", {"table_code": 2}, "HOLDS HOLDS"),
         ("theory table", {"table_code": 2}, "HOLDS HOLDS"),
     ],
 )
