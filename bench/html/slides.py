@@ -10,11 +10,12 @@ from math import ceil
 from typing import TYPE_CHECKING, Any
 
 from bench.harness.families import FAMILIES, method_and_variant
-from bench.html import BOUNDS_PICTURE, CURVES_PICTURE, bounds_picture
+from bench.html import bounds_picture
 from bench.html.curves import PALETTE, MeanCurve, gap_name, mean_curves, positive_values
 from bench.html.markup import STYLE
 from bench.html.pictures import RC_PARAMS
 from bench.html.results import ResultFolder
+from bench.output.files import BOUNDS_PICTURE, CURVES_PICTURE
 from mpiddl.inputs.errors import escaped
 
 if TYPE_CHECKING:

@@ -10,6 +10,10 @@ from typing import Any
 
 from mpiddl.system import saving
 
+# The pictures that a run saves beside its report.
+CURVES_PICTURE = "loss-curves.svg"
+BOUNDS_PICTURE = "errors-under-bounds.svg"
+
 
 def _for_json(value: Any) -> Any:
     """Convert `value` for JSON: NaN and infinity become None, and tuples become lists."""
