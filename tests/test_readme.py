@@ -50,12 +50,12 @@ def missing(shown, printed):
 
 def test_the_first_program_and_its_change_print_what_is_shown(tmp_path: Path):
     page = guide("index")
-    source = (ROOT / re.search(r"^cp (\S+) mine.py", page, re.MULTILINE)[1]).read_text("utf-8")
-    file = tmp_path / "mine.py"
+    source = (ROOT / re.search(r"^cp (\S+) fedavg.py", page, re.MULTILINE)[1]).read_text("utf-8")
+    file = tmp_path / "fedavg.py"
 
     def printed_by(program):
         file.write_text(program, "utf-8")
-        return run("python mine.py", replace={"mine.py": str(file)}, page=page)
+        return run("python fedavg.py", replace={"fedavg.py": str(file)}, page=page)
 
     old, new = re.search(r"replace\s`(.*?)` by `(.*?)`", page).groups()
     before, after = re.findall(r"```text\n(mean squared error.*?)```", page, re.DOTALL)
