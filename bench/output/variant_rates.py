@@ -125,7 +125,7 @@ def notes(record: VariantRates) -> Iterator[str]:
     """Yield what a reader must know beside the numbers."""
     if record.proved:
         row = record.proved.row
-        yield f'The proved powers are those of the row "{row}", under its theorem\'s conditions.'
+        yield f'The proved powers are the worst case of the row "{row}", if its theorem applies.'
     if record.lead_steps is not None:
         yield (
             "The variant has no limit on the lead. These runs set one: no worker is more than "
