@@ -96,8 +96,9 @@ def test_a_statement_that_cannot_be_searched_is_named(monkeypatch):
 
     own = replace(AXIOMS["descent"], status=Status.ASSUMED, assumptions=frozenset())
     monkeypatch.setitem(AXIOMS, "descent", own)
-    (line,) = untested_lines([verify("clipped-gd", quick=True)])
-    assert "clipped-gd (it assumes the axiom descent" in line
+    not_searched, not_evaluated = untested_lines([verify("clipped-gd", quick=True)])
+    assert "clipped-gd (it assumes the axiom descent" in not_searched
+    assert "clipped-gd (it assumes the axiom descent" in not_evaluated
 
 
 @pytest.mark.slow

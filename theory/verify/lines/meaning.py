@@ -8,8 +8,9 @@ leaves out one run, which gives the jackknife's standard error. j numbers the te
 window, and has length 1 elsewhere.
 """
 
+import weakref
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache, reduce
+from functools import cache, partial, reduce
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -62,10 +63,12 @@ class Meaning:
         self._steps = np.arange(int(self._run.values["T"]))
         self.atom_size = max(1.0, float(np.abs(self._run.query).max() ** 2))  # roughly
 
-        # The lines of a proof share most of their atoms and coefficients.
-        self._paths = cache(self._compute_paths)
-        self._expectation = cache(self._compute_expectation)
-        self._number = cache(self._compute_number)
+        # The lines of a proof share most of their atoms and coefficients. A reference cycle would
+        # keep these large arrays until the next garbage collection.
+        weak_self = weakref.proxy(self)
+        self._paths = cache(partial(Meaning._compute_paths, weak_self))
+        self._expectation = cache(partial(Meaning._compute_expectation, weak_self))
+        self._number = cache(partial(Meaning._compute_number, weak_self))
 
     def total(self, form: Form, scope: Scope) -> Total:
         """Return `form` wherever `scope` claims that it is at least 0. Raises `NoValue`."""
