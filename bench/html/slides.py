@@ -15,7 +15,7 @@ from bench.html.curves import PALETTE, MeanCurve, gap_name, mean_curves, positiv
 from bench.html.markup import STYLE
 from bench.html.pictures import RC_PARAMS
 from bench.html.results import ResultFolder
-from bench.output.files import BOUNDS_PICTURE, CURVES_PICTURE
+from bench.output.files import BOUNDS_PICTURE, CURVES_PICTURE, PICTURE_CREATOR
 from mpiddl.inputs.errors import escaped
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def _figures(results: ResultFolder) -> Iterator[tuple[str, Figure]]:
 
 def _svg(figure: Figure) -> str:
     buffer = StringIO()
-    figure.savefig(buffer, format="svg", metadata={"Date": None})
+    figure.savefig(buffer, format="svg", metadata={"Date": None, "Creator": PICTURE_CREATOR})
     return buffer.getvalue()
 
 
@@ -95,6 +95,8 @@ def _draw_curves(curves: Sequence[MeanCurve], problem: str, error_name: str) -> 
 
 
 def _draw_panel(axes: Axes, coloured: Sequence[tuple[MeanCurve, str]]) -> None:
+    from matplotlib.ticker import LogLocator
+
     for curve, name in coloured:
         steps = curve.x["step"]
         colour = light_colour(name)
@@ -104,6 +106,9 @@ def _draw_panel(axes: Axes, coloured: Sequence[tuple[MeanCurve, str]]) -> None:
         axes.plot(steps, curve.y, color=colour, linewidth=1.2, label=label, zorder=3)
 
     axes.set_yscale("log", nonpositive="mask")
+    low, high = axes.get_ylim()
+    if high < 100 * low:  # the axis may hold fewer than two powers of ten
+        axes.yaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
     axes.yaxis.set_major_formatter("{x:g}")
     axes.yaxis.set_minor_formatter("")
     axes.spines[["top", "right"]].set_visible(False)

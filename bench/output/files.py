@@ -13,6 +13,7 @@ from mpiddl.system import saving
 # The pictures that a run saves beside its report.
 CURVES_PICTURE = "loss-curves.svg"
 BOUNDS_PICTURE = "errors-under-bounds.svg"
+PICTURE_CREATOR = "mpiddl bench"  # in their metadata, which tells them from a user's files
 
 
 def _for_json(value: Any) -> Any:
@@ -38,6 +39,14 @@ def write(path: Path, value: Any, *, indent: int | None = 1) -> None:
 def write_text(path: Path, text: str) -> None:
     """Write `text` to `path`, atomically."""
     saving.save_text(path, text)
+
+
+def remove_pictures(folder: Path) -> None:
+    """Remove an earlier run's pictures, but no other file that has one of their names."""
+    for path in folder / CURVES_PICTURE, folder / BOUNDS_PICTURE:
+        with suppress(OSError):
+            if path.is_file() and f"<dc:title>{PICTURE_CREATOR}<".encode() in path.read_bytes():
+                path.unlink()
 
 
 def new_folder(parent: Path) -> Path:

@@ -4,6 +4,7 @@ import json
 from dataclasses import replace
 
 import pytest
+from matplotlib.figure import Figure
 from rich.console import Console
 
 from bench.claims import ClaimBudget, claims
@@ -14,6 +15,7 @@ from bench.harness.jobs import Outcome, timing_dependent
 from bench.harness.judge import Decision
 from bench.harness.sweep import TableSettings, TunedTable
 from bench.harness.variants import parse_spec
+from bench.html import slides
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.runtime.record import COLUMNS
 from tests.symlinks import linked_copy
@@ -215,6 +217,14 @@ def test_replays_of_an_earlier_bench_are_removed(material, tmp_path):
     (tmp_path / "replays" / "old--iso.json").write_text("{}")
     make(material, out=tmp_path).save({"ranks": 4})
     assert "old--iso.json" not in {path.name for path in (tmp_path / "replays").iterdir()}
+
+
+def test_the_rates_and_pictures_of_an_earlier_bench_are_removed(material, tmp_path):
+    for name in "rates.json", "convex_rates.json":
+        (tmp_path / name).write_text("[]")
+    (tmp_path / "loss-curves.svg").write_text(slides._svg(Figure()))
+    make(material, out=tmp_path).save({"ranks": 4, "finished": False})
+    assert not [*tmp_path.glob("*rates.json"), *tmp_path.glob("*.svg")]
 
 
 def test_nothing_is_written_without_a_folder(material, tmp_path, monkeypatch):
