@@ -260,7 +260,7 @@ def _add_cost(costs: BaselineCosts, name: str, logs: tuple[Log, Log], origin: fl
 
 def _find_too_low_loss(pair: _CurvePair, run: Log, base: Log) -> Finding | None:
     """Flag a training loss that ends lower at the same step sizes, as it does on less data."""
-    if not all("lr" in log.columns for log in (run, base)) or run.held_out:
+    if run.held_out or any("lr" not in log.columns or log.has_unsure_lr for log in (run, base)):
         return None
     ours, theirs = (curve("lr", log.columns["lr"], None) for log in (run, base))
     difference = abs(np.interp(theirs.t, ours.t, ours.mean) - theirs.mean).mean()

@@ -15,10 +15,12 @@ from tests.theory.questions.log_results import hints, points
 from tests.theory.questions.log_samples import sample
 from tests.theory.questions.log_texts import CURVE, TEXTS, csv, printed
 from theory.__main__ import main
+from theory.questions.baseline import against_baseline
 from theory.questions.check import check
 from theory.questions.constants import InputError
 from theory.questions.logs.reader import Log, LoggedSeries, read_log
 from theory.questions.symptoms import find_bad_values, find_freeze
+from theory.questions.verdict import Verdict
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 
@@ -574,3 +576,26 @@ def test_mixed_line_ends_need_no_third_copy_of_the_text():
     tracemalloc.stop()
     assert text == "step 1 loss 2.0\nstep 2 loss 1.0\n" * 10_000
     assert peak < 2.5 * len(data)
+
+
+def test_a_step_size_counts_against_a_run_only_if_it_surely_is_lr(read):
+    rows = "".join(f"{t},{0.98**t},{0.9**t}\n" for t in range(200))  # the lengths of the steps
+
+    def verdict(name, **columns):
+        log = read(f"step,distance2,{name}\n{rows}", **columns)
+        return check(log, "bsp-sc-const")[0].verdict
+
+    assert verdict("step_size") is Verdict.HOLDS
+    assert verdict("step_size", lr="step_size") is verdict("lr") is not Verdict.HOLDS
+
+
+def test_a_run_may_beat_its_baseline_at_what_may_not_be_the_same_step_sizes(read):
+    def verdict(name):
+        def log(floor):
+            rows = "".join(f"{t},{floor + 0.95**t},1\n" for t in range(200))
+            return read(f"step,loss,{name}\n{rows}")
+
+        return against_baseline(log(floor=0.1), log(floor=0.5))[0].verdict
+
+    assert verdict("step_size") is Verdict.HOLDS
+    assert verdict("lr") is Verdict.UNDECIDED
