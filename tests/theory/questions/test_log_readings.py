@@ -599,3 +599,11 @@ def test_a_run_may_beat_its_baseline_at_what_may_not_be_the_same_step_sizes(read
 
     assert verdict("step_size") is Verdict.HOLDS
     assert verdict("lr") is Verdict.UNDECIDED
+
+
+def test_a_step_size_with_its_own_counter_restarts_no_run(read):
+    losses = [(t, 1 / t) for t in [*range(1, 81), *range(61, 121)]]  # it is resumed once
+    rows = [f"{t},{y},\n" + (f"{t // 20},,0.1\n" if t % 20 == 0 else "") for t, y in losses]
+    log, expected = (read(f"step,loss,{name}\n" + "".join(rows)) for name in ("step_size", "other"))
+
+    assert points(log) == points(expected)

@@ -83,6 +83,11 @@ def is_round(name: str) -> bool:
     return bool(ROUND.fullmatch(canonical(name)))
 
 
+def may_be_lr(name: str) -> bool:
+    """Whether a name, such as step_size, stands for lr in some logs only."""
+    return role_of(name) is None and bool(STEP_SIZE.fullmatch(canonical(name)))
+
+
 def is_counter(name: str) -> bool:
     """Whether a name is that of a step, an epoch or a round."""
     return role_of(name) in ("step", "epoch") or is_round(name)
