@@ -95,7 +95,7 @@ def test_the_plain_program_is_quoted_with_its_output():
     (function,) = (node for node in program.body if getattr(node, "name", "") == quoted.name)
     _docstring, *statements = function.body
     assert ast.unparse(quoted.body) == ast.unparse(statements)
-    shown = block("text", "from the server", guide("course/2-local-sgd"))
+    shown = block("text", "from the server", guide("index"))
     assert not missing(shown, run("sync_server"))
 
 
