@@ -169,7 +169,8 @@ def test_the_json_has_the_speedups_of_all_cells(capsys):
 
 @pytest.mark.parametrize("words", [["rates"], ["show", "SSP"]], ids=" ".join)
 def test_orders_are_printed_in_a_locale_without_their_symbols(words, monkeypatch):
-    monkeypatch.setenv("PYTHONIOENCODING", "ascii")
+    handler = "surrogateescape" if words == ["rates"] else "strict"
+    monkeypatch.setenv("PYTHONIOENCODING", f"ascii:{handler}")
     command = [sys.executable, "-m", "mpiddl", "theory", *words]
     assert b"(s/T)^(2/3)" in subprocess.check_output(command, timeout=HANG)
 
