@@ -13,12 +13,11 @@ import pytest
 
 import mpiddl
 from mpiddl.arrays import namespace, on_host
-from mpiddl.runtime import asynchronous_start, common_start, param_writes, replicas
+from mpiddl.runtime import common_start, param_writes, replicas
 from mpiddl.runtime.common_start import CommonStart
 from mpiddl.runtime.param_writes import ParamWrites
 from tests import freedoms
 from tests.freedoms import COMPONENTS, FREEDOMS, LONG, MEDIUM, SHORT, differs, variants_with
-from tests.launcher import wait_until
 from tests.sampling import sweep
 
 pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.filterwarnings("ignore")]
@@ -404,30 +403,36 @@ def pipeline_with_head_start(comm, early, before_step):
     return train(comm, "ssp:1,period=2 / allreduce / sgd:0.1", weights(SHORT), in_turn, steps=7)
 
 
-@pytest.mark.parametrize("assigns", [False, True])
-def test_a_pipeline_gives_the_same_bits_whichever_rank_is_late(comm, assigns, monkeypatch):
+@pytest.mark.parametrize("habit", ["assign", "shift"])
+def test_a_pipeline_gives_the_same_bits_whichever_rank_is_late(comm, habit):
     def large_noise(rank, step, x):  # its rounding errors outlast those of the steps
         return 1000 * weight_noise(rank, step, x)
 
-    def depends_on_timing():
-        before_step = shifting(large_noise, weights(SHORT, shift=1) if assigns else None)
-        first, told = pipeline_with_head_start(comm, 0, before_step)
-        last, told_too = pipeline_with_head_start(comm, comm.size - 1, before_step)
-        assert not told + told_too
-        assert all(np.array_equal(first, other) for other in comm.allgather(first))
-        return not np.array_equal(first, last)
-
-    assert not depends_on_timing()
-    monkeypatch.setattr(asynchronous_start, "PipelineStart", asynchronous_start.AsynchronousStart)
-    assert depends_on_timing()
+    habits = {"assign": assigning(weights(SHORT, shift=1), 0), "shift": shifting(large_noise)}
+    first, told = pipeline_with_head_start(comm, 0, habits[habit])
+    last, told_too = pipeline_with_head_start(comm, comm.size - 1, habits[habit])
+    assert not told + told_too
+    assert np.array_equal(first, last)
+    assert all(np.array_equal(first, other) for other in comm.allgather(first))
 
 
-def test_a_pipeline_has_compared_its_start_without_a_further_step(comm):
-    """So the step that applies the first mean needs no answer from a worker that is busy then."""
-    with mpiddl.Trainer(weights(SHORT), "ssp:1,period=2 / allreduce / sgd:0.1", comm) as trainer:
-        assign(trainer, weights(SHORT, shift=1))
-        trainer.step(weights(SHORT))
-        wait_until(lambda: trainer._common_start._assigned is None, "the weights are compared")
+def test_unequal_weights_travel_in_the_first_update_of_a_pipeline(comm):
+    """The write then acts like a first gradient that leads to the same weights."""
+    lr = 0.5
+    start = np.ones(4)
+    own = start + comm.rank + 1
+
+    def final_model(assigns):
+        with mpiddl.Trainer(start, f"ssp:1,period=2 / allreduce / sgd:{lr}", comm) as trainer:
+            if assigns:
+                trainer.params[...] = own
+            trainer.step((trainer.params - own) / lr)
+            comm.allgather(None)  # all have begun before one ends its round
+            for _ in range(7):
+                trainer.step(trainer.params)
+        return trainer.params
+
+    assert np.array_equal(final_model(assigns=True), final_model(assigns=False))
 
 
 @pytest.mark.parametrize("early", [0, 1])
@@ -641,6 +646,25 @@ def test_a_write_in_a_checkpoint_is_told_to_the_job_that_resumes(comm, tmp_path)
 
     assert not train(comm, "diloco:period=2", weights(SHORT), write_and_save, steps=2)[1]
     assert len(train(comm, "diloco:period=2", weights(SHORT), load)[1]) == 1
+
+
+def test_a_write_of_one_worker_is_told_to_a_smaller_job_that_resumes(comm, tmp_path):
+    from mpi4py.MPI import COMM_SELF
+
+    folder = comm.allgather(tmp_path)[0]
+
+    def write_and_save(trainer, step):
+        if step == 2:
+            if trainer.rank == 0:
+                clip(trainer, step)
+            trainer.save(folder)
+
+    train(comm, "diloco:period=2", weights(SHORT), write_and_save, steps=2)
+    if comm.rank == 0:
+        with mpiddl.Trainer(weights(SHORT), "diloco:period=2", COMM_SELF) as trainer:
+            trainer.load(folder)
+            with pytest.warns(UserWarning, match=ABOUT_WRITES):
+                trainer.step(weights(SHORT))
 
 
 def test_a_close_within_a_round_is_no_write_to_the_job_that_resumes(comm, tmp_path):
