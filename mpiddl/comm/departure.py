@@ -18,59 +18,70 @@ from mpiddl.errors import PeerFailed
 
 # The tags of empty messages; algorithms count theirs from 0.
 LEFT, AGREED, GAVE_UP, END = range(TAGS_PER_BUCKET - 4, TAGS_PER_BUCKET)
-DEPARTURE = LEFT - 1  # the tag of a `_Departure`, and of the None that confirms it
+DEPARTURE = LEFT - 1  # the tag of a `_Departure`
+EXIT = "its exit"
+MAX_FAILURE_CHARACTERS = 500  # nobody may receive a departure, so MPI must be able to buffer it
 POLL_INTERVAL = 1e-4  # seconds
 
 
 class _Departure(NamedTuple):
     failure: str
-    calls: Counter[frozenset[int]]
+    call: str  # that the rank begins, or EXIT
+    group: frozenset[int]  # of that call
+    calls: Counter[frozenset[int]]  # including that one
 
 
 class Departures:
-    """Knows the ranks of `raw` that have left their `with` block after a failure.
+    """Knows what the ranks of `raw` do after their training has failed.
 
-    Such a rank skips the collective calls in the rest of the block, so its next call would match
-    one of those on the other ranks. It therefore says how many calls it has made, and begins the
-    next only when the ranks of that call have confirmed. A group is a set of ranks of COMM_WORLD.
+    An exception can make such a rank skip a collective call in which the others wait. It may make
+    up for that with an all-reduce elsewhere in the script. Only a call of another kind, or its
+    exit, proves that it has not. A group is a set of ranks of COMM_WORLD.
     """
 
     def __init__(self, raw: MPI.Intracomm, world_ranks: Sequence[int]) -> None:
-        self.is_inside = False  # whether this rank is in its `with` block
         self.calls: Counter[frozenset[int]] = Counter()  # that this rank has begun, by group
-        self.unconfirmed: set[int] = set()  # the ranks of COMM_WORLD that may not know it has left
+        self.is_comparable = True  # whether the ranks count their calls in the same order
         self._raw = raw
         self._world_ranks = world_ranks
+        self._announced_call = ""
         self._departed: dict[int, _Departure] = {}
         self._sends: list[MPI.Request] = []  # they own their buffers
 
-    def announce(self, failure: str) -> None:
-        """Tell the other ranks that this one has left."""
-        for rank in _others(self._raw):
-            self._sends.append(self._raw.isend(_Departure(failure, self.calls), rank, DEPARTURE))
-            self.unconfirmed.add(self._world_ranks[rank])
+    def announce(self, failure: str, call: str, group: frozenset[int]) -> None:
+        """Tell the other ranks that this one begins `call`, unless its last was of that kind."""
+        if self.is_comparable and call != self._announced_call:
+            self._announced_call = call
+            departure = _Departure(failure[:MAX_FAILURE_CHARACTERS], call, group, self.calls)
+            for rank in _others(self._raw):
+                self._sends.append(self._raw.isend(departure, rank, DEPARTURE))
 
-    def receive(self, call: str, group: frozenset[int]) -> None:
-        """During a collective `call`, read the messages; confirm those that pass `check`."""
-        while message := try_receive(self._raw, DEPARTURE):
-            rank, departure = message
-            if departure is None:
-                self.unconfirmed.remove(self._world_ranks[rank])
-            else:
-                self._departed[rank] = departure
-                self.check(call, group)
-                self._sends.append(self._raw.isend(None, rank, DEPARTURE))
+    def announce_exit(self, failure: str) -> None:
+        """Tell the other ranks that this one's script has ended."""
+        self.announce(failure, EXIT, frozenset())
+        self.is_comparable = False  # exit handlers may yet make calls, on all ranks
 
     def check(self, call: str, group: frozenset[int]) -> None:
         """Raise PeerFailed if a rank of `group` is known to have skipped the current `call`."""
+        while message := try_receive(self._raw, DEPARTURE):
+            rank, departure = message
+            self._departed[rank] = departure
+
         for rank, departure in self._departed.items():
-            has_skipped = self.is_inside and departure.calls[group] < self.calls[group]
-            if has_skipped and self._world_ranks[rank] in group:
+            if self.is_comparable and self._has_skipped(rank, call, group):
                 raise PeerFailed(
-                    f"{call} waits for rank {rank}, which has left its `with` block after a "
-                    f"failure: {departure.failure}. To go on after a failure, catch it inside "
-                    "that block, and make this call on all ranks"
+                    f"{call} waits for rank {rank}, which has gone on to {departure.call} after "
+                    f"a failure: {departure.failure}. It has skipped a call, so all-reduces since "
+                    "then may have mixed different values. Make the same calls on all ranks, "
+                    "also after an exception"
                 )
+
+    def _has_skipped(self, rank: int, call: str, group: frozenset[int]) -> bool:
+        departure = self._departed[rank]
+        if departure.call == EXIT:
+            return self._world_ranks[rank] in group and departure.calls[group] < self.calls[group]
+        is_same_turn = departure.group == group and departure.calls[group] == self.calls[group]
+        return is_same_turn and departure.call != call
 
 
 def serve_until_all_leave(raw: MPI.Intracomm, patience: float, serve: Callable[[], object]) -> None:

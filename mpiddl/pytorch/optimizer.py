@@ -301,7 +301,6 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
         self._exchange.close()
 
     def __enter__(self) -> Self:
-        self._exchange.__enter__()
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:

@@ -77,6 +77,11 @@ def _abort_after_exception() -> None:
 
 def _close_all() -> None:
     _abort_after_exception()
+    for session in open_sessions:
+        if session._can_be_freed() and session._comm.running:
+            with session._driver.lock:
+                session._departures.announce_exit(str(session._coordinator.failure))
+
     handled = sys.exception()  # as in `finally: MPI.Finalize()`
     closers = [one._public_object.close for one in open_sessions if one._comm.running]
     closers += [close for comm, close in open_communicators.items() if comm.running]

@@ -24,20 +24,23 @@ import numpy as np
 from mpi4py import MPI
 import mpiddl
 
-variant, catches, afterwards = sys.argv[1:]
-inside = [mpiddl.Diverged] if catches == "inside" else []
-mpiddl.allreduce(0.0, collective="auto")  # later calls wait in shared memory
-with suppress(mpiddl.Diverged), mpiddl.Trainer(np.ones(4), variant) as trainer, suppress(*inside):
+variant, earlier_calls, afterwards = sys.argv[1:]
+for _ in range(int(earlier_calls)):
+    mpiddl.allreduce(0.0, collective="auto")  # later calls wait in shared memory
+
+failures = None
+with suppress(mpiddl.Diverged), mpiddl.Trainer(np.ones(4), variant) as trainer:
     trainer.step(trainer.params)
     MPI.COMM_WORLD.Barrier()
     if trainer.rank == 0:
         trainer.step(np.nan * trainer.params)
-    print("mean", mpiddl.allreduce(1.0, collective="auto"), flush=True)
+    failures = mpiddl.allreduce(0.0, op="sum", collective="auto")
 
-if afterwards == "trainer":
+if afterwards == "allreduce" or (afterwards == "make up" and failures is None):
+    failures = mpiddl.allreduce(1.0, op="sum", collective="auto")
+if afterwards in ("trainer", "make up"):
     mpiddl.Trainer(np.ones(4), variant).close()
-if afterwards == "allreduce":
-    print("mean", mpiddl.allreduce(100.0, collective="auto"), flush=True)
+print(f"failures {failures}", flush=True)
 """
 
 # Rank 1 steps while rank 0 is in its first reduction on the world, and then holds the GIL.
@@ -141,19 +144,26 @@ def test_a_deadlock_in_an_allreduce_ends_the_job():
 
 
 @pytest.mark.parametrize(
-    ("variant", "catches", "afterwards"),
+    ("variant", "earlier_calls", "afterwards"),
     [
-        ("local:4 / allreduce", "outside", "trainer"),
-        ("local:4 / allreduce", "inside", "allreduce"),
-        ("asp / ps", "outside", "exit"),
+        ("local:4 / allreduce", "0", "trainer"),
+        ("local:4 / allreduce", "1", "allreduce"),
+        ("asp / ps", "1", "exit"),
     ],
 )
-def test_an_allreduce_that_a_failed_rank_has_skipped_ends_the_job(variant, catches, afterwards):
-    job = launch(2, ["-c", SKIPPED_ALLREDUCE, variant, catches, afterwards])
+def test_an_allreduce_that_a_failed_rank_has_skipped_ends_the_job(
+    variant, earlier_calls, afterwards
+):
+    job = launch(2, ["-c", SKIPPED_ALLREDUCE, variant, earlier_calls, afterwards])
     assert job.code == 1, job.all
     assert "mpiddl.allreduce() waits for rank 0" in job.err, job.all
     assert "non-finite gradient" in job.err, job.all
-    assert "mean" not in job.out, job.all
+
+
+def test_a_failed_rank_can_make_up_for_the_allreduce_that_it_has_skipped():
+    job = launch(2, ["-c", SKIPPED_ALLREDUCE, "local:4 / allreduce", "0", "make up"])
+    assert job.code == 0, job.all
+    assert job.out.count("failures 1.0") == 2, job.all
 
 
 def test_the_world_is_prepared_and_a_held_gil_is_explained(tmp_path):
