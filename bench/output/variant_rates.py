@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 
 VARIANT_RATES_FILE = "variant_rates.json"
 STALL_POWER = 0.15  # below it, twice the steps lower the error by less than a tenth
+PLATEAU_ERROR = 0.25  # less than at the start, so a run that leaves the minimum falls to it too
 LINEAR_TOLERANCE = 0.2  # of c / a around 1; twice the workers are then 1.74 to 2.3 times as fast
-LONGER_RUNS = " More --steps can tell a slow start from a stall."
 LEGEND = """\
 The error is the mean squared gradient in T steps on a hard function, at the best step size lr.
 With noise on equal data, it falls as 1/(T^a n^c) on n workers, so c = a is a linear speed-up.
@@ -33,6 +33,13 @@ class Point:
     power: float | None = None  # of 1/T since the point before, or of 1/n for doubled workers
     at_grid_edge: bool = False
     on_plateau: bool = False  # whether most of the error comes from where the slope is constant
+
+    @property
+    def shows_rate(self) -> bool:
+        """Whether the error still falls, and is less than a run far from the minimum has."""
+        if self.error is None or self.power is None:
+            return False
+        return self.power >= STALL_POWER and self.error < PLATEAU_ERROR
 
 
 @dataclass(frozen=True)
@@ -64,6 +71,11 @@ class VariantRates:
     def run(self) -> tuple[str, int, int]:
         """The variant, the steps and the seed."""
         return self.variant, max((point.steps for point in self.noise), default=0), self.seed
+
+    @property
+    def last_points(self) -> tuple[Point, ...]:
+        """The point at the largest T of each of the `series`; empty for a series without any."""
+        return tuple(points[-1] if points else Point(0) for points in self.series.values())
 
     @property
     def series(self) -> dict[str, Sequence[Point]]:
@@ -100,25 +112,25 @@ def _cells(point: Point | None) -> tuple[str, str, str]:
 
 def summary(record: VariantRates) -> str:
     """Return one sentence on what the last doubling of T, and that of the workers, have shown."""
-    a = record.noise[-1].power if record.noise else None
-    b = record.unlike_data[-1].power if record.unlike_data else None
-    c = record.doubled_workers[-1].power if record.doubled_workers else None
+    noise, doubled, unlike_data = record.last_points
 
     speedup = ""
-    if a is not None and a >= STALL_POWER and c is not None:
-        kind = "about" if abs(c / a - 1) <= LINEAR_TOLERANCE else "below" if c < a else "above"
+    if noise.shows_rate and noise.power and doubled.power is not None:
+        excess = doubled.power / noise.power - 1
+        kind = "about" if abs(excess) <= LINEAR_TOLERANCE else "below" if excess < 0 else "above"
         workers = f"from {record.workers} to {2 * record.workers} workers"
         speedup = f", where the speed-up {workers} is {kind} linear,"
 
-    _, steps, _ = record.run
-    with_noise = f"{_trend(a)} with noise{speedup}"
-    return f"At T = {steps}, the error {with_noise} and {_trend(b)} on unlike data."
+    with_noise = f"{_trend(noise)} with noise{speedup}"
+    return f"At T = {noise.steps}, the error {with_noise} and {_trend(unlike_data)} on unlike data."
 
 
-def _trend(power: float | None) -> str:
-    if power is None:
-        return "diverges at every step size"
-    return "stalls" if power < STALL_POWER else f"falls as 1/T^{power:.2f}"
+def _trend(point: Point) -> str:
+    if point.power is None:
+        return "diverges at every step size tried"
+    if point.shows_rate:
+        return f"falls as 1/T^{point.power:.2f}"
+    return "stalls" if point.power < STALL_POWER else "is still too large to show a rate"
 
 
 def notes(record: VariantRates) -> Iterator[str]:
@@ -139,11 +151,13 @@ def notes(record: VariantRates) -> Iterator[str]:
     if where := _where(record, lambda point: point.at_grid_edge):
         yield f"The best step size is at the end of the grid {where}. Another may do better."
     if where := _where(record, lambda point: point.on_plateau):
-        stays = any(point.on_plateau for points in record.series.values() for point in points[-1:])
         yield (
             f"The error is mostly on the function's plateau {where}. Far from the minimum, it is "
-            f"0.25 for any method.{LONGER_RUNS if stays else ''}"
+            f"{PLATEAU_ERROR} for any method, even one that runs away."
         )
+    noise, _, unlike_data = record.last_points
+    if any(point.power is not None and not point.shows_rate for point in (noise, unlike_data)):
+        yield "More --steps can tell a slow start from a stall."
     yield from (f"warning: {warning}" for warning in record.warnings)
 
 

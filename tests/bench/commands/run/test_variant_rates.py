@@ -7,16 +7,17 @@ from xml.etree import ElementTree
 import numpy as np
 import pytest
 
-from bench.commands.run.variant_rates.runs import TURN_ROUNDS, Outcome, run_trial
+from bench.commands.run.variant_rates.runs import TURN_ROUNDS, Outcome, library_run, run_trial
 from bench.commands.run.variant_rates.study import VariantStudy
 from bench.harness.variants import parse_spec
 from bench.html import results, write_report
 from bench.html.variant_rates import picture
 from bench.output.files import write
-from bench.output.variant_rates import Point, VariantRates, notes, summary, table_rows
+from bench.output.variant_rates import STALL_POWER, Point, VariantRates, notes, summary, table_rows
 from mpiddl.errors import ConfigurationError
 from tests.launcher import launch_commands
 from tests.released.samples import unpack
+from theory.curves.hard_function import slopes
 
 UNCOVERED = "bsp / tracking:ring"  # it has no row in the table of rates
 
@@ -40,7 +41,7 @@ def with_powers(a, b, c):
 
     def error(trial, T):
         rate = T**-a * trial.workers**-c if trial.block.sigma else T**-b
-        return rate * (8 * trial.step_size + 1 / (8 * trial.step_size))
+        return rate * (8 * trial.step_size + 1 / (8 * trial.step_size)) / 10
 
     return error
 
@@ -130,7 +131,21 @@ def test_the_sentence_follows_the_powers(powers, said, unsaid):
     assert [point.power for point in record.noise[1:]] == pytest.approx([powers[0]] * 4)
     assert {point.step_size for point in record.unlike_data} == {1 / 8}
     assert [text for text in said + unsaid if text in summary(record)] == said
-    assert [*notes(record)] == []
+    assert ["More --steps" in note for note in notes(record)] == [True] * (0.0 in powers)
+
+
+def test_a_run_that_leaves_the_minimum_shows_no_rate():
+    study = study_of("bsp", 16)
+    problem = library_run(study.noise[0]).problem
+
+    def ascent(trial, T):
+        models = problem.start() * (1 + trial.step_size / 8 * np.arange(T)[:, None])
+        return np.mean(slopes(models) ** 2)
+
+    record = record_of(study, ascent)
+    assert record.noise[-1].power > STALL_POWER  # the gradient is smaller on the plateau
+    assert [text for text in ("1/T", "linear") if text in summary(record)] == []
+    assert any("More --steps" in note for note in notes(record))
 
 
 def test_the_end_of_the_grid_and_the_plateau_are_named():
