@@ -112,9 +112,8 @@ def _why_invalid(trial: Trial) -> str:
 
 def _on_fewest_workers(trial: Trial) -> Trial:
     """Return the trial on `WORKERS`, or on the number that its variant requires."""
-    # A single group would average all differences between the data away.
-    least = max(WORKERS, 2 * group_size(trial.spec.parsed.architecture))
-    for workers in (least, *range(least + 1, MAX_WORKERS + 1), *range(WORKERS - 1, 1, -1)):
+    least = WORKERS * group_size(trial.spec.parsed.architecture)  # a group sends as one worker
+    for workers in (least, *range(least + 1, MAX_WORKERS + 1), *range(least - 1, 1, -1)):
         if not _why_invalid(candidate := trial._replace(workers=workers)):
             return candidate
     raise ConfigurationError(_why_invalid(trial._replace(workers=least)))

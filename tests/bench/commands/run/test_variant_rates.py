@@ -135,7 +135,7 @@ def test_the_sentence_follows_the_powers(powers, said, unsaid):
 
 
 def test_a_run_that_leaves_the_minimum_shows_no_rate():
-    study = study_of("bsp", 16)
+    study = study_of(UNCOVERED, 16)
     problem = library_run(study.noise[0]).problem
 
     def ascent(trial, T):
@@ -181,7 +181,15 @@ def test_a_variant_gets_the_workers_that_it_needs(tmp_path):
     graph.write_text("0 1\n1 2\n2 3\n3 4\n")
     fixed = study_of(f'bsp / gossip:"{graph}"')
     assert ({trial.workers for trial in fixed.trials}, fixed.doubled) == ({5}, [])
-    assert {trial.workers for trial in study_of("bsp / allreduce:group=4").trials} == {8, 16}
+    assert {trial.workers for trial in study_of("bsp / allreduce:group=4").trials} == {16, 32}
+
+
+def test_groups_on_a_ring_drift_as_workers_do():
+    def error(variant):
+        return run_trial(study_of(variant, 16).drift[4]).errors[-1, 0]
+
+    assert error("bsp / gossip:ring,group=2") == pytest.approx(error("bsp / gossip:ring"))
+    assert error("bsp / gossip:ring") != pytest.approx(error("bsp"), rel=0.01)
 
 
 @pytest.mark.parametrize(
