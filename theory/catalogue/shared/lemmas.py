@@ -261,8 +261,8 @@ def residual_step(
     claim = define_mean_square(proof, claim, after, error)
     claim = worker_noise(proof, drop_noise(proof, claim))
 
-    # Young's inequality with (1 - delta) (1 + s) = 1 - delta/2. As a square, it allows delta = 1.
-    young = proof.axiom("square", delta * e - 2 * (1 - delta) * gam * g)
+    # Young's inequality with (1 - delta) (1 + s) = 1 - delta/2, scaled to allow delta = 1.
+    young = proof.axiom("young", delta * e, 2 * (1 - delta) * gam * g, sp.S.One)
     claim = proof.substitute(claim, young, cross_term(e, h))
     for atom in (sq(h), sq(w)):
         claim = proof.relax(claim, atom, 2 / (2 - delta))
