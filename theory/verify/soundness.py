@@ -144,9 +144,10 @@ def _is_derived(ev: Evaluator, value: Array, bound: sp.Expr, scopes: tuple[Scope
     """Return whether the kernel derived `bound` for an atom that equals `value` on the run."""
     run = ev.run
     steps = run.t == run.last_step if scopes is LAST and ends_with_full_round(ev) else True
-    one_per_step = (
-        {n: 1} if run.trial.staleness is not None else {}
-    )  # a server applies one gradient
+    one_per_step = {}
+    if run.trial.staleness is not None:  # a server applies one gradient, and a bound counts workers
+        one_per_step = {n: 1}
+        bound = sp.sympify(bound).xreplace({n: workers})
 
     for atom, bounds in reversed(ev.facts.bounds.items()):
         try:

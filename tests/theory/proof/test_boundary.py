@@ -8,7 +8,7 @@ import sympy as sp
 from rich.console import Console
 
 from theory.catalogue import THEOREMS, second_moment
-from theory.catalogue.shared.lemmas import sq
+from theory.catalogue.shared.lemmas import residual_step, sq
 from theory.common.positivity import Domain
 from theory.proof import rules
 from theory.proof.derivation import Proof, ProofError
@@ -84,6 +84,33 @@ def test_a_divisor_is_named_if_it_can_be_zero(weight, conditions, points):
     proof = Proof(Domain(conditions))
     proof.axiom("young", h, g, weight)
     assert set(not_derived([proof])) == set(points)
+
+
+@pytest.mark.parametrize(("symbol", "value"), [(t, 0), (k, 0), (H, k + 1)])
+def test_a_step_is_no_point_with_a_derivation_of_its_own(symbol, value):
+    with pytest.raises(ProofError, match="step"):
+        Proof(Domain()).is_at(symbol, value)
+
+
+def test_the_lemma_on_residuals_keeps_the_labels_that_lists_of_mutants_refer_to():
+    proof = Proof(Domain())
+    residual_step(proof, h, Vector.stack("e"), Scalar("E"), Scalar("E'"))
+    assert (proof.new_label("young"), proof.new_label("square")) == ("young#2", "square#1")
+
+
+@pytest.mark.slow
+def test_an_untested_statement_still_names_its_point_that_is_not_derived():
+    conditions = (*SGD.conditions, n >= 10**6)
+    report = checked(SGD, derive=with_young(n - 10**6), conditions=conditions)
+    assert report.ok
+    assert report.untested
+    assert "n = 1000000" in report.verdict
+
+
+def test_a_condition_that_numpy_cannot_evaluate_leaves_the_lines_untested():
+    report = checked(SGD, conditions=(*SGD.conditions, sp.Contains(n, sp.FiniteSet(2, 8))))
+    assert report.ok
+    assert report.untested
 
 
 def test_a_divisor_is_named_behind_a_name_and_after_it_cancels():

@@ -16,7 +16,7 @@ from theory.proof.facts import at_most
 from theory.proof.forms import ONE, Form, Norm, Scalar, Vector
 from theory.proof.lyapunov import certificate, define_lyapunov
 from theory.proof.setting import SymbolDef
-from theory.symbols import H, L, R, T, gam, k, n, t
+from theory.symbols import H, L, R, T, gam, k, n, sigma2, t
 from theory.verify.boundary import not_derived
 from theory.verify.check import check
 
@@ -181,6 +181,19 @@ def test_a_condition_on_a_servers_workers_may_limit_the_step():
 
     conditions = (gam * L * n <= 1, n >= 1000)
     assert not failures(theorem.name, derive=derive, conditions=(*conditions, *theorem.conditions))
+
+
+@pytest.mark.slow
+def test_a_servers_workers_do_not_divide_the_variance_of_its_one_gradient():
+    theorem = THEOREMS["asgd-convex"]
+
+    def derive(proof):
+        claim = proof.use_bound(F, theorem.derive(proof), "so")
+        variance = proof.absorb(lemmas.mean_noise(proof, proof.define(P, NOISE.part("mean"))), P)
+        return proof.isolate(add(proof, (UNIT, claim), (UNIT, variance)), F)
+
+    changes = {"conditions": (*theorem.conditions, n >= 1000), "bound": theorem.bound + sigma2 / n}
+    assert "no step derives" in failures(theorem.name, derive=derive, **changes)
 
 
 def test_a_rule_that_refuses_leaves_nothing():

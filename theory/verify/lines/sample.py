@@ -52,7 +52,10 @@ class Sampler:
     def __init__(self, theorem: Theorem, setting: ProofSetting) -> None:
         self.theorem = theorem
         self.setting = setting
-        self._conditions = hypotheses.Conditions(theorem)
+        try:
+            self._conditions = hypotheses.Conditions(theorem)
+        except NotImplementedError:
+            raise Inadmissible("NumPy cannot evaluate the conditions") from None
         self.instance = cache(self._instance)
 
     def runs(self, point: Point, count: int, seed: int) -> list[SimulatedRun]:

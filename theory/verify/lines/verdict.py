@@ -192,8 +192,8 @@ class _LineTest:
             settings.append(self._setting.extended(problem="least_squares"))
 
         for setting in settings:
-            sampler = Sampler(self._theorem, setting)
             with self._noting_obstacle():
+                sampler = Sampler(self._theorem, setting)
                 for point in admitted_points(sampler, brief=brief):
                     with self._noting_obstacle():
                         yield sampler, point, self._runs(sampler, point, _FIRST_RUNS)
