@@ -82,7 +82,7 @@ if TYPE_CHECKING:  # also the documented submodules, so that type checkers know 
     from mpiddl.trainer import Trainer
     from mpiddl.variant import Variant
 
-__version__ = "0.18.0"
+__version__ = "0.19.0"
 
 _LAZY_MODULES = {
     "MPICommunicator": "mpiddl.comm.mpi",
