@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from bench.output.rates import LETTERS
 from bench.output.row_names import PICTURED_ROWS, row_name
 from bench.output.schema import CONVEX, NONCONVEX, STRONGLY_CONVEX, BoundCurve, ExponentRecord
 
@@ -22,9 +21,10 @@ SUBTITLE = (
 )
 ERROR_LABELS = {
     NONCONVEX: "mean squared gradient",
-    CONVEX: "mean of f − f*",
-    STRONGLY_CONVEX: "weighted mean of f − f*",
+    CONVEX: "mean loss above the minimum",
+    STRONGLY_CONVEX: "weighted mean loss above the minimum",
 }
+SETTING_NAMES = {"q": "variance factor", "H": "period", "s": "lead"}
 ROW_COLOURS = dict(zip(PICTURED_ROWS, ("ink", "green", "blue", "orange"), strict=True))
 SIZE = 12.0, 5.4  # inches
 MARGINS = {"left": 0.07, "right": 0.975, "bottom": 0.2, "top": 0.81, "wspace": 0.38}
@@ -77,7 +77,8 @@ def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Fig
 
 
 def _label(row: str, curve: BoundCurve) -> str:
-    settings = (f"{LETTERS.get(name, name)} = {value:g}" for name, value in curve.letters.items())
+    letters = curve.letters.items()
+    settings = (f"{SETTING_NAMES.get(name, name)} {value:g}" for name, value in letters)
     return ", ".join([row, *settings])
 
 

@@ -35,9 +35,8 @@ from bench.predictions.tables import ProblemTable
 
 PARTS_WITH_TABLES = ("rates", "curves")
 CURVES_INTRODUCTION = (
-    "A variant (synchronization / architecture / compressor) trains once on MPI ranks, and must "
-    "equal a NumPy version of its algorithm. "
-    "The mean curve of many NumPy runs (measured) must then follow the one that theory predicts."
+    "A variant (synchronization / architecture / compressor) trains on MPI ranks, and must equal a "
+    "NumPy version. The mean curve of many NumPy runs (measured) must follow the predicted one."
 )
 NETWORKS_NOT_LISTED = (
     "Other rows train a neural network. They have no predicted curve, and are not listed."
