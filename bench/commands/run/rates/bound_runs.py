@@ -35,9 +35,10 @@ if TYPE_CHECKING:
 
 STEP_SIZES = tuple((2.0 ** np.arange(-11, -0.9, 1 / 2)).tolist())  # the theorems admit some
 SAMPLES = 32
-FIRST_HORIZON = 64  # T doubles from here
-STEPS = {LEADING: 1024, ADDED: 512}  # the asynchronous bounds show progress only from 1,024 on
-PICTURED_STEPS = 4096  # of an added term's run, if the picture of the bounds shows it
+FIRST_HORIZON = 32  # T doubles from here
+STEPS = 512
+ASYNCHRONOUS_STEPS = 1024  # of a leading term's run: only then do these bounds show progress
+PICTURED_STEPS = 2048  # of an added term's run, if the picture of the bounds shows it
 
 
 class Scales(NamedTuple):
@@ -113,7 +114,11 @@ def plan_bound_run(
     seed: int,
 ) -> BoundRun:
     """Return the run for one term of an experiment. `iterates` are by class of losses."""
-    steps = PICTURED_STEPS if term == ADDED and row in PICTURED_ROWS else STEPS[term]
+    steps = STEPS
+    if term == ADDED and row in PICTURED_ROWS:
+        steps = PICTURED_STEPS
+    elif term == LEADING and Iterate.CORRECTED in iterates.values():
+        steps = ASYNCHRONOUS_STEPS
     doublings = range((steps // FIRST_HORIZON).bit_length())
 
     scales = SCALES[term]

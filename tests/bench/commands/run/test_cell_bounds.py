@@ -205,8 +205,8 @@ def test_a_library_that_raises_fails_all_cells_with_its_message(monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize("row", BY_NAME)
 def test_eight_workers_stay_below_the_bounds(monkeypatch, row):
-    monkeypatch.setattr(bound_runs, "STEPS", dict.fromkeys(SCALES, 128))
-    monkeypatch.setattr(bound_runs, "PICTURED_STEPS", 128)
+    for name in "STEPS", "ASYNCHRONOUS_STEPS", "PICTURED_STEPS":
+        monkeypatch.setattr(bound_runs, name, 128)
     monkeypatch.setattr(bound_runs, "STEP_SIZES", tuple(2.0 ** np.arange(-13, 0)))
     experiments = [replace(one, fixed={**one.fixed, "n": 8}) for one in EXPERIMENTS[row]]
     study = RowStudy(BY_NAME[row], experiments, seed=1)
