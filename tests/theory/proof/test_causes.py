@@ -86,6 +86,10 @@ def test_the_first_step_of_a_round_is_named_if_a_premise_excludes_it():
     assert not_derived([proof]) == ("k = 0",)
 
 
+def root_less_itself(value):
+    return sp.sqrt(sp.expand(value**2, power_exp=False)) - value
+
+
 ROOT = sp.sqrt(sp.expand((1 - gam * L) ** 2))
 
 
@@ -95,6 +99,13 @@ ROOT = sp.sqrt(sp.expand((1 - gam * L) ** 2))
         (ROOT - (1 - gam * L), (gam * L <= 1,), True),
         (ROOT - (1 - gam * L), (gam * L >= 1,), False),
         (ROOT - (1 - gam * L), (), False),
+        (ROOT - (1 - gam * L), (gam * L <= sp.Rational(11, 10),), False),
+        (ROOT - (1 - gam * L), (sp.Eq(gam * L, 2),), False),
+        (root_less_itself(n**2 - 3 * n + 2), (), True),  # true, although no sign is proved
+        (root_less_itself(T - sp.log(T)), (), True),
+        (root_less_itself(1 - (1 - gam * L) ** T), (gam * L <= 1,), True),
+        (root_less_itself(1 - (1 - gam * L) ** T), (), False),
+        (root_less_itself(5000 - T), (), False),
         (ROOT * (1 + n) - ROOT - n * ROOT, (), True),
         ((1 + ROOT) ** 2 - 1 - 2 * ROOT - (1 - gam * L) ** 2, (), True),
         ((1 - gam * L) ** (2 * T) - ROOT ** (2 * T), (), True),
