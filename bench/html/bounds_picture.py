@@ -97,7 +97,7 @@ def _draw_panel(
     muted = colour("muted")
     start = curve.initial_error
     axes.axhline(start, color=muted, linewidth=1, linestyle=":")
-    axes.text(steps[-1], 1.1 * start, "initial error", color=muted, size=FONT_SIZE - 1, ha="right")
+    axes.text(steps[0], 1.3 * start, "initial error", color=muted, size=FONT_SIZE - 1)
 
     axes.set(xscale="log", yscale="log", facecolor="none")
     axes.set_ylim(top=HEADROOM * start)
