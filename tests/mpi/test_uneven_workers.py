@@ -137,6 +137,7 @@ def test_a_second_trainer_does_not_wait_for_a_call_of_serve(comm, variant):
         comm.rendezvous()
         while first._core.round_limits != list(first._core.recorder.worker_rounds):
             first.progress()  # until rounds wait for all workers again
+        comm.rendezvous()  # closing the second trainer lowers those limits again
 
 
 @pytest.mark.parametrize("variant", ["bsp", "asp / ps"])
