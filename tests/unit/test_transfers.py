@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 import random
 import time
+import weakref
 from itertools import count
 
 import numpy as np
@@ -241,6 +243,19 @@ def test_timers_end_in_time_order(transfers, clock):
     clock.sleep(0.02)
     assert transfers.progress()
     assert late.done
+
+
+def test_a_pending_request_outlives_its_transfers():
+    """It owns a buffer, to which MPI_Finalize may write after Python has freed everything else."""
+    transfers = Transfers(FakeMPI().testsome, ranks_per_core=1.0)
+    request = Posted()
+    transfers.watch(request, Outgoing("send", None))
+    references = weakref.ref(transfers), weakref.ref(request)
+
+    del transfers, request
+    gc.collect()
+
+    assert [reference() is None for reference in references] == [True, False]
 
 
 @pytest.mark.parametrize("size", [0, 1, 7, 8, 9, 16, 100])
