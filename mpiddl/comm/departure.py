@@ -20,6 +20,7 @@ from mpiddl.errors import PeerFailed
 LEFT, AGREED, GAVE_UP, END = range(TAGS_PER_BUCKET - 4, TAGS_PER_BUCKET)
 DEPARTURE = LEFT - 1  # the tag of a `_Departure`
 EXIT = "its exit"
+EXIT_PATIENCE = 5.0  # seconds for a rank that exits, since its exit handlers may yet make a call
 MAX_FAILURE_CHARACTERS = 500  # nobody may receive a departure, so MPI must be able to buffer it
 POLL_INTERVAL = 1e-4  # seconds
 
@@ -61,13 +62,18 @@ class Departures:
         self.announce(failure, EXIT, frozenset())
         self.is_comparable = False  # exit handlers may yet make calls, on all ranks
 
-    def check(self, call: str, group: frozenset[int]) -> None:
-        """Raise PeerFailed if a rank of `group` is known to have skipped the current `call`."""
+    def check(self, call: str, group: frozenset[int], waited: float) -> None:
+        """Raise PeerFailed if a rank of `group` is known to have skipped the current `call`.
+
+        This rank has `waited` in it for so many seconds.
+        """
         while message := try_receive(self._raw, DEPARTURE):
             rank, departure = message
             self._departed[rank] = departure
 
         for rank, departure in self._departed.items():
+            if departure.call == EXIT and waited < EXIT_PATIENCE:
+                continue
             if self.is_comparable and self._has_skipped(rank, call, group):
                 raise PeerFailed(
                     f"{call} waits for rank {rank}, which has gone on to {departure.call} after "

@@ -43,6 +43,24 @@ if afterwards in ("trainer", "make up"):
 print(f"failures {failures}", flush=True)
 """
 
+# Rank 0 exits after the failure, and joins the other rank's all-reduce from an exit handler.
+REPORT_AT_EXIT = """
+import atexit, time
+from contextlib import suppress
+import numpy as np, mpiddl
+from mpi4py import MPI
+def report():
+    print(f"sum {mpiddl.allreduce(1.0, op='sum')}", flush=True)
+if MPI.COMM_WORLD.rank == 0:
+    atexit.register(report)
+    atexit.register(time.sleep, 0.2)
+with suppress(mpiddl.Diverged), mpiddl.Trainer(np.ones(4), "local:4 / allreduce") as trainer:
+    MPI.COMM_WORLD.Barrier()
+    if trainer.rank == 0:
+        trainer.step(np.nan * trainer.params)
+    report()
+"""
+
 # Rank 1 steps while rank 0 is in its first reduction on the world, and then holds the GIL.
 LATE_WORKER = """
 import ctypes, numpy as np, mpiddl
@@ -164,6 +182,12 @@ def test_a_failed_rank_can_make_up_for_the_allreduce_that_it_has_skipped():
     job = launch(2, ["-c", SKIPPED_ALLREDUCE, "local:4 / allreduce", "0", "make up"])
     assert job.code == 0, job.all
     assert job.out.count("failures 1.0") == 2, job.all
+
+
+def test_an_exit_handler_can_make_up_for_a_skipped_allreduce():
+    job = launch(2, ["-c", REPORT_AT_EXIT])
+    assert job.code == 0, job.all
+    assert job.out.count("sum 2.0") == 2, job.all
 
 
 def test_the_world_is_prepared_and_a_held_gil_is_explained(tmp_path):
