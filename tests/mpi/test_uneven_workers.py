@@ -2,6 +2,7 @@
 
 import gc
 import signal
+import time
 import tracemalloc
 import weakref
 from contextlib import suppress
@@ -129,6 +130,20 @@ def test_backup_workers_go_on_while_the_others_construct_a_trainer(comm, variant
         with trainer_for(variant) as second:
             second.step(second.params)
     assert first.steps == 4
+
+
+def test_a_worker_that_constructs_a_trainer_counts_as_the_backup(comm):
+    """So each round has the gradients of all the others, although they come one after the other."""
+    steps = 4
+    variant = "bsp / ps:backup=1"
+    with mpiddl.Trainer(np.zeros(comm.size), f"{variant} / sgd:1", timeout=HANG) as first:
+        for _ in range(steps if comm.rank > 0 else 0):
+            time.sleep(0.02 * comm.rank)
+            first.step(np.eye(comm.size)[comm.rank])
+        trainer_for(variant).close()
+
+    others = comm.size - 1
+    assert first.params == pytest.approx([0] + others * [-steps / others])
 
 
 @pytest.mark.parametrize("variant", ["bsp / ps:servers=1,backup=1"])
