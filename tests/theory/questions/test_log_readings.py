@@ -607,3 +607,40 @@ def test_a_step_size_with_its_own_counter_restarts_no_run(read):
     log, expected = (read(f"step,loss,{name}\n" + "".join(rows)) for name in ("step_size", "other"))
 
     assert points(log) == points(expected)
+
+
+@pytest.mark.parametrize("cell", [lambda t: 0.01 * 0.99**t, lambda t: 0.9**t, lambda t: "nan"])
+def test_a_step_size_hides_no_violated_bound_at_the_given_gam(read, cell):
+    rows = "".join(f"{t},{0.98**t},{cell(t)}\n" for t in range(200))
+    log = read(f"step,distance2,step_size\n{rows}")
+
+    assert check(log, "bsp-sc-const", L=1, mu=0.9, sigma2=0, gam=0.4)[0].verdict is Verdict.FAILS
+
+
+@pytest.mark.parametrize("warm_up", [1, 10])
+def test_a_step_size_that_peaks_at_the_given_gam_is_its_schedule(read, warm_up):
+    sizes = [0.4 * min((t + 1) / warm_up, warm_up / (t + 1)) for t in range(200)]
+    rows = "".join(f"{t},{0.98**t},{size}\n" for t, size in enumerate(sizes))
+    log = read(f"step,distance2,step_size\n{rows}")
+
+    assert check(log, "bsp-sc-const", L=1, mu=0.9, sigma2=0, gam=0.4)[0].verdict is Verdict.HOLDS
+
+
+def test_a_step_size_in_one_file_leaves_the_lr_of_another(tmp_path):
+    rows = "".join(f"{t},{1 + 1 / t},{1 / t},0.1\n" for t in range(1, 200))
+    paths = [tmp_path / "lr", tmp_path / "step_size"]
+    for path in paths:
+        path.write_text(f"step,loss,grad_norm2,{path.name}\n{rows}")
+
+    assert check(read_log(paths), "bsp-nonconvex")[0].verdict is Verdict.UNDECIDED
+
+
+def test_step_sizes_at_different_steps_refuse_no_log(read):
+    rows = "".join(
+        f"{t},{seed},{1 + 1 / t},{1 / t},{0.1 if t == seed else ''}\n"
+        for seed in (1, 5)
+        for t in range(1, 200)
+    )
+    log = read(f"step,seed,loss,grad_norm2,step_size\n{rows}")
+
+    assert check(log, "bsp-nonconvex")[0].verdict is Verdict.HOLDS
