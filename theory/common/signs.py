@@ -1,6 +1,7 @@
 """A search for values at which an expression is negative, where no proof of its sign is found."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 import mpmath
 import numpy as np
@@ -24,12 +25,13 @@ def may_be_negative(expression: sp.Expr, conditions: Sequence[sp.Basic]) -> bool
     # Random points meet no equation, so one for a symbol is substituted.
     for equation in (c for c in conditions if isinstance(c, sp.Eq) and c.lhs.is_Symbol):
         value = {equation.lhs: equation.rhs}
-        expression = expression.xreplace(value)
-        conditions = [condition.xreplace(value) for condition in conditions]
+        with suppress(TypeError):  # it may make another condition divide by 0
+            conditions = [condition.xreplace(value) for condition in conditions]
+            expression = expression.xreplace(value)
     if expression.is_Rational:
         return bool(expression < 0)
 
-    # Too few points may meet all conditions. A search without them covers more than it must.
+    # Too few points may meet all conditions. It then suffices that no point at all is negative.
     exclusions = [condition for condition in conditions if isinstance(condition, sp.Ne)]
     return _may_be_negative(expression, conditions) and _may_be_negative(expression, exclusions)
 
@@ -54,8 +56,9 @@ def _may_be_negative(expression: sp.Expr, conditions: Sequence[sp.Basic]) -> boo
 
     precise = sp.lambdify(symbols, expression, modules="mpmath")
     suspects = points.T[admitted & (values < 0)]
-    with mpmath.workdps(DIGITS):
+    with mpmath.workdps(DIGITS), suppress(ArithmeticError, NameError, TypeError, ValueError):
         return any(mpmath.re(precise(*map(mpmath.mpf, point))) < 0 for point in suspects)
+    return True  # mpmath cannot check a value, so NumPy's stands
 
 
 def _draw(symbol: sp.Symbol, rng: np.random.Generator) -> np.ndarray:

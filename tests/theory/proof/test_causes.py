@@ -111,6 +111,8 @@ ROOT = sp.sqrt(sp.expand((1 - gam * L) ** 2))
         (root_less_itself(n**2 - 3 * n + 2), (T >= 10**7,), True),
         (root_less_itself(gam * L - sp.log(1 + gam * L)), (), True),  # < 0 only by rounding
         (root_less_itself((1 - gam * L) ** T - 1 + T * gam * L), (gam * L <= 1,), True),
+        (root_less_itself(n**2 - 3 * n + 2), (sp.Eq(H, 1), gam <= 1 / (L * (H - 1))), True),
+        (root_less_itself(sp.binomial(n, 2) - 3), (), False),  # mpmath meets a pole
         (ROOT * (1 + n) - ROOT - n * ROOT, (), True),
         ((1 + ROOT) ** 2 - 1 - 2 * ROOT - (1 - gam * L) ** 2, (), True),
         ((1 - gam * L) ** (2 * T) - ROOT ** (2 * T), (), True),
