@@ -97,7 +97,8 @@ from mpiddl.comm import Request
 
 class EndAfterTheReport:
     def write(self, text):
-        print(text, flush=True)
+        with open(sys.argv[1], "a") as report:  # the launcher may drop what is printed at an abort
+            report.write(text)
         MPI.COMM_WORLD.Abort(3)
 
 interleaving.WARN_AFTER = 0.2
@@ -110,7 +111,8 @@ with communicator() as comm:
 """
 
 
-def test_a_lost_message_under_mpi_is_reported():
-    job = launch(2, ["-c", LOSES_A_MESSAGE])
+def test_a_lost_message_under_mpi_is_reported(tmp_path):
+    report = tmp_path / "report.txt"
+    job = launch(2, ["-c", LOSES_A_MESSAGE, str(report)])
     assert job.code != 0
-    assert "has made no progress" in job.out, job.all
+    assert "has made no progress" in report.read_text(), job.all
