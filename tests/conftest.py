@@ -38,6 +38,19 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return ignored or None  # False would overrule --ignore
 
 
+def pytest_pycollect_makeitem(
+    collector: pytest.Module | pytest.Class, name: str, obj: object
+) -> list[pytest.Item] | None:
+    """Make no cases of a slow function for `make test`, which would deselect them all."""
+    config = collector.config
+    names_tests = any("::" in argument for argument in config.args)  # pytest must find those
+    if config.option.markexpr != "not slow" or names_tests or not name.startswith("test_"):
+        return None
+
+    marks = (*collector.iter_markers(), *getattr(obj, "pytestmark", ()))
+    return [] if any(mark.name == "slow" for mark in marks) else None
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]):
     """Group tests for xdist, then sample the cases that ``-k`` and ``-m`` have left.
