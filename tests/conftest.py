@@ -31,8 +31,18 @@ settings.register_profile("mpiddl", derandomize=True, database=None, deadline=No
 settings.load_profile("mpiddl")
 
 
+def selects_quick_tests(config: pytest.Config) -> bool:
+    """Return whether slow tests need no collection, as in `make test`."""
+    names_tests = any("::" in argument for argument in config.args)  # pytest must find those
+    return config.option.markexpr == "not slow" and not names_tests
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Leave tests/mpi to test_mpi.py, which starts it under mpirun."""
+    """Leave tests/mpi to test_mpi.py, which starts it under mpirun, and import no file in vain."""
+    if collection_path.match("test_*.py") and selects_quick_tests(config):
+        is_slow = "pytestmark = pytest.mark.slow" in collection_path.read_text("utf-8").splitlines()
+        return is_slow or None
+
     needs_mpi = collection_path == config.rootpath / "tests" / "mpi"
     ignored = needs_mpi and not config.getoption("--with-mpi", default=False)
     return ignored or None  # False would overrule --ignore
@@ -42,9 +52,7 @@ def pytest_pycollect_makeitem(
     collector: pytest.Module | pytest.Class, name: str, obj: object
 ) -> list[pytest.Item] | None:
     """Make no cases of a slow function for `make test`, which would deselect them all."""
-    config = collector.config
-    names_tests = any("::" in argument for argument in config.args)  # pytest must find those
-    if config.option.markexpr != "not slow" or names_tests or not name.startswith("test_"):
+    if not (name.startswith("test_") and selects_quick_tests(collector.config)):
         return None
 
     marks = (*collector.iter_markers(), *getattr(obj, "pytestmark", ()))
