@@ -10,6 +10,7 @@ from math import inf
 from typing import Any
 from zipfile import ZipFile
 
+from mpiddl.checkpoint import migrate
 from mpiddl.checkpoint.collective import LOOP_KEY, TrainingLoop, run_on_all_ranks
 from mpiddl.checkpoint.folder import (
     MODEL_FILE,
@@ -18,12 +19,7 @@ from mpiddl.checkpoint.folder import (
     report_fallback,
     verify,
 )
-from mpiddl.checkpoint.settings import (
-    require_settings,
-    saved_architecture,
-    settings_of,
-    with_corrected_channel,
-)
+from mpiddl.checkpoint.settings import require_settings, saved_architecture, settings_of
 from mpiddl.checkpoint.state import Decoder, snapshot
 from mpiddl.checkpoint.stored_arrays import FLAT_MODEL, ArchivedArray, read_tree
 from mpiddl.comm.engine import Task
@@ -79,8 +75,8 @@ class _Checkpoint(ExitStack):
         self.folder = folder
         self.manifest = manifest
 
-        self.stored = with_corrected_channel(manifest["settings"], core.variant)
         self.ours = settings_of(core) | loop.settings()
+        self.stored = migrate.upgrade_settings(manifest["settings"], self.ours, core.variant)
         self.layouts = getattr(loop, "layouts", None)  # see pytorch/saving/stored_layouts.py
         if self.layouts:
             self.ours |= self.layouts.settings_like(self.stored)
@@ -157,8 +153,8 @@ class _Checkpoint(ExitStack):
             yield from run_on_all_ranks(comm, lambda: [step() for step in undo] and None)
             raise
 
-        if self.stored != self.manifest["settings"] and comm.rank == 0:
-            saved = self.manifest["settings"]["variant"]
+        saved = self.manifest["settings"]["variant"]
+        if saved != self.stored["variant"] and comm.rank == 0:
             print(f"mpiddl: resumed {saved!r} with {core.variant.channel}", file=sys.stderr)
         if self.resizes and comm.rank == 0:
             before = _describe_ranks(self.workers, self.architecture.servers)
@@ -173,6 +169,10 @@ class _Checkpoint(ExitStack):
     def _read_trees(self) -> None:
         archives = [self.enter_context(ZipFile(file)) for file in self.rank_files.values()]
         trees = [read_tree(archive) for archive in archives]
+        for tree in trees:
+            tree["core"] = migrate.upgrade_core(
+                tree["core"], self.manifest["settings"], self.stored
+            )
         if self.resizes:
             from mpiddl.checkpoint.resize import SavedJob  # lazy: it imports most architectures
 
@@ -200,6 +200,7 @@ class _Checkpoint(ExitStack):
                 entries = list(nodes.items())
             self.state = self.decoder.decode([kind, entries])
         if self.state is not None:
+            self.state = migrate.upgrade_loop_state(self.state, self.loop)
             self.state |= {"saved workers": self.workers, "saved variant": self.stored["variant"]}
             self.loop.validate(self.state)
 

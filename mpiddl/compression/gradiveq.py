@@ -15,7 +15,7 @@ to a single uncentred mean rather than several. Q exists only under a synchronou
 
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import ClassVar, cast
+from typing import ClassVar
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.compression import ChannelState, MessageKey, compressors
@@ -66,10 +66,6 @@ class _State(CompressorState):
         self.own_factors = LowRankFactors(compressor, like, self.payload)
         mean_payload = namespace(like).zeros_like(self.payload)
         self.mean_factors = LowRankFactors(compressor, like, mean_payload)
-
-    def migrate(self) -> None:
-        """Continue a checkpoint with the period of this run."""
-        self.every = cast(GradiVeQ, self.compressor).every
 
     def decompressed(self) -> Array:
         return self.sent_vector if self.was_dense else self.own_factors.expand(self.sent_vector)

@@ -49,7 +49,6 @@ class HeterogeneousQuadratics(SyntheticProblem):
     """
 
     optimum: Array
-    stored_name = "Quadratics"  # in the hashes of checkpoints
 
     def __init__(
         self,

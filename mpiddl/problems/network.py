@@ -71,8 +71,6 @@ class NeuralNetwork(FiniteSum):
         If an option is out of range, two options conflict, or the rows do not fit the model.
     """
 
-    stored_name = "Network"  # in the hashes of checkpoints
-
     def __init__(
         self,
         name: str,

@@ -35,7 +35,6 @@ class NonconvexPenalty:
     """alpha sum_j x_j^2/(1 + x_j^2) with `alpha` >= 0; curvature in [-alpha/2, 2 alpha]."""
 
     alpha: float
-    stored_name = "Valleys"  # in the hashes of checkpoints
 
     @property
     def L(self) -> float:

@@ -268,18 +268,18 @@ class OptimizerExchange(ModelExchange):
 
     def _restore(self, state: dict[str, Any]) -> None:
         state = to_tensors(state)
-        saved_rates = state.get("learning rates", ())  # the script may now start from other ones
+        saved_rates = state["learning rates"]  # the script may now start from other ones
         rescale(state["optimizer"], state["extra"], saved_rates, self._base_rates)
         super()._restore(state)
         self.training_state.discard()
         with self.state_dicts.suspended():
             self._restore_script(state)
         self.has_mean, self.has_gradients, self.reducer.usage[...] = state["reduction"]
-        if self.guard and state.get("guard") and state["saved workers"] in (None, self.workers):
+        if self.guard and state["guard"] and state["saved workers"] in (None, self.workers):
             self.guard.load_state_dict(state["guard"])
         if self.rounds:
             self.rounds.writes.record()
-            self.rounds.history.set_table(state.get("writes"))
+            self.rounds.history.set_table(state["writes"])
 
     def _after_resize(self) -> None:
         if self.rounds:

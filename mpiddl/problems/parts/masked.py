@@ -17,8 +17,6 @@ from mpiddl.problems.parts import Arrays, Events, Layer
 class MaskedPrediction(Layer):
     """Apply F = `inner` to `length` characters and select its outputs at distinct positions."""
 
-    stored_name = "Asked"  # in the hashes of checkpoints
-
     def __init__(self, length: int, inner: Layer) -> None:
         self.names = inner.names
         self.shapes = inner.shapes

@@ -33,7 +33,6 @@ class LayerNorm(Layer):
     """Layer normalisation of vectors of `width` features, the last axis of any input."""
 
     names = ("gain", "bias")
-    stored_name = "Norm"  # in the hashes of checkpoints
 
     def __init__(self, width: int) -> None:
         self.shapes = ((width,), (width,))

@@ -13,8 +13,6 @@ Shape = tuple[int, ...]
 class AvgPool(Layer):
     """2 x 2 average pooling of (b, height, width, channels); height and width must be even."""
 
-    stored_name = "Pool"  # in the hashes of checkpoints
-
     def forward(self, w: Arrays, inputs: Array, /) -> Events[tuple[Array, Shape]]:
         """Return (b, height/2, width/2, channels)."""
         yield from ()  # a generator without events, since there are no parameters
@@ -36,8 +34,6 @@ class AvgPool(Layer):
 
 class Reshape(Layer):
     """Reshape each sample to `shape`."""
-
-    stored_name = "Shaped"  # in the hashes of checkpoints
 
     def __init__(self, *shape: int) -> None:
         self._shape = shape

@@ -24,7 +24,6 @@ class PositionalEmbedding(Layer):
     """Add the positional embeddings P to inputs (b, length, width)."""
 
     names = ("places",)
-    stored_name = "Places"  # in the hashes of checkpoints
 
     def __init__(self, length: int, width: int) -> None:
         self.shapes = ((length, width),)

@@ -25,8 +25,6 @@ from mpiddl.problems.parts import Arrays, Events, Layer, shift_indices
 class TiedEmbedding(Layer):
     """Embed the characters, apply `inner`: (b, T, width) -> (b, T, width), project to logits."""
 
-    stored_name = "Tied"  # in the hashes of checkpoints
-
     def __init__(self, vocab_size: int, width: int, inner: Layer) -> None:
         self.names = ("embedding", *inner.names)
         self.shapes = ((vocab_size, width), *inner.shapes)

@@ -19,7 +19,8 @@ from torch.optim import Optimizer
 
 from mpiddl.arrays import on_host
 from mpiddl.checkpoint.collective import run_on_all_ranks
-from mpiddl.checkpoint.settings import settings_of, with_corrected_channel
+from mpiddl.checkpoint.migrate import upgrade_core, upgrade_settings
+from mpiddl.checkpoint.settings import settings_of
 from mpiddl.checkpoint.state import UNSAVED, Decoder, Encoder
 from mpiddl.checkpoint.stored_arrays import HostArray
 from mpiddl.comm.engine import Task
@@ -173,8 +174,8 @@ class TrainingState:
 
     def _usable_parts(self, saved: dict[str, Any]) -> list[str]:
         """Return the parts of `saved` that fit this rank, in the order of decoding."""
-        stored = with_corrected_channel(json.loads(saved.get("settings", "{}")), self.core.variant)
         ours = self.settings
+        stored = upgrade_settings(json.loads(saved.get("settings", "{}")), ours, self.core.variant)
         if self.layouts and stored.get("variant") == ours["variant"]:
             ours = ours | self.layouts.settings_like(stored)
         differing = {name for name, value in ours.items() if stored.get(name) != value}
@@ -279,9 +280,11 @@ class TrainingState:
             decoder.decode(tree[SYNCED_X], core.replica.synced_x)
 
         if "core" in parts:
+            stored = json.loads(saved["settings"])
             if self.layouts:
-                self.layouts.adopt(json.loads(saved["settings"]))
-            core.resume(decoder.decode(tree["core"], core.state()))
+                self.layouts.adopt(stored)
+            node = upgrade_core(tree["core"], stored, self.settings)
+            core.resume(decoder.decode(node, core.state()))
             core.local_step += self.steps_behind
             if self.guard and GUARD in parts:
                 self.guard.load_state_dict(tree[GUARD])

@@ -1,0 +1,122 @@
+"""Bring the checkpoints of earlier releases to today's layout, once, as they are read.
+
+A checkpoint has three parts, and each has its function: the settings in the manifest, the core's
+state and the training loop's. All releases so far wrote format 1, so a layout is known by its keys.
+PyTorch's state dicts hold the first two parts too; see pytorch/saving/migrate.py.
+"""
+
+import re
+from typing import Any
+
+from mpiddl.checkpoint.state import UNSAVED
+from mpiddl.registry import split_unquoted
+from mpiddl.variant import Variant
+
+# The settings hold hashes of the problem, in which a renamed class keeps its first name.
+HASHED_NAMES = {
+    "mpiddl.problems.heta.HeterogeneousQuadratics": "Quadratics",
+    "mpiddl.problems.network.NeuralNetwork": "Network",
+    "mpiddl.problems.parts.Sequential": "Chain",
+    "mpiddl.problems.parts.masked.MaskedPrediction": "Asked",
+    "mpiddl.problems.parts.norm.LayerNorm": "Norm",
+    "mpiddl.problems.parts.pool.AvgPool": "Pool",
+    "mpiddl.problems.parts.pool.Reshape": "Shaped",
+    "mpiddl.problems.parts.positional.PositionalEmbedding": "Places",
+    "mpiddl.problems.parts.tied.TiedEmbedding": "Tied",
+    "mpiddl.problems.penalty.NonconvexPenalty": "Valleys",
+}
+
+# Settings that early checkpoints lack. They are taken to be those of the job that loads.
+ADDED_SETTINGS = ("hash of the layers",)
+
+# The channels that the recipes ecq_sgd and gradiveq had up to version 0.8, and those that continue
+# their checkpoints.
+CORRECTED_CHANNELS = {
+    r"^ef((:[^+]+)?\+qsgd(:\d+)?)$": r"ecq\1",
+    r"^(ef\+gradiveq:\d+)$": r"\1,every=10",
+    r"^(ef\+gradiveq)$": r"\1:every=10",
+}
+# The same for ecd_psgd up to version 0.9. Its channel keeps nothing between messages.
+CORRECTED_ECD_CHANNELS = {
+    r"^qsgd:127(,bucket=2048)?$": "int8",
+    r"^qsgd:127,bucket=(\d+)$": r"int8:\1",
+}
+
+# Keys of keys.py: the one that every channel's state has, and those that its options determine.
+CHANNEL_KEY = "direct"
+DERIVED_KEYS = ("factor", "every")
+
+# Entries that the training loop's state gained, and the values that stand for their absence.
+ADDED_TO_LOOPS = {"log": None}
+ADDED_UNDER_PYTORCH = {"learning rates": (), "writes": None, "guard": None}
+
+
+def hashed_name(cls: type) -> str | None:
+    """Return the name of `cls` in the hashes of checkpoints, if that is not its own."""
+    return HASHED_NAMES.get(f"{cls.__module__}.{cls.__qualname__}")
+
+
+def upgrade_settings(
+    stored: dict[str, Any], ours: dict[str, Any], variant: Variant
+) -> dict[str, Any]:
+    """Return the `stored` settings for a job that has the settings `ours` and runs `variant`."""
+    upgraded = {name: ours[name] for name in ADDED_SETTINGS if name in ours} | stored
+    if "variant" in stored:
+        upgraded["variant"] = _corrected_variant(str(stored["variant"]), variant)
+    return upgraded
+
+
+def _corrected_variant(stored: str, variant: Variant) -> str:
+    """Return the `stored` variant with the channel of `variant`, if that corrects its own."""
+    parts = split_unquoted(stored, " / ")
+    is_ecd = str(variant.architecture).startswith("ecd:")
+    for former, corrected in (CORRECTED_ECD_CHANNELS if is_ecd else CORRECTED_CHANNELS).items():
+        changed = [re.sub(former, corrected, part) for part in parts]
+        if changed != parts and str(variant.channel) in changed:
+            return " / ".join(changed)
+    return stored
+
+
+def upgrade_core(node: Any, stored: dict[str, Any], upgraded: dict[str, Any]) -> Any:
+    """Return the core's JSON `node`, which was saved with the settings `stored`, for `upgraded`.
+
+    A corrected channel continues with the saved state, but with its own constants.
+    """
+    return node if stored["variant"] == upgraded["variant"] else _without_derived_values(node)
+
+
+def _without_derived_values(node: Any) -> Any:
+    if isinstance(node, list):
+        return [_without_derived_values(child) for child in node]
+    if not isinstance(node, dict):  # only an object's attributes are a dict in the tree
+        return node
+    derived = DERIVED_KEYS if CHANNEL_KEY in node else ()
+    return {
+        key: UNSAVED if key in derived else _without_derived_values(child)
+        for key, child in node.items()
+    }
+
+
+def upgrade_loop_state(state: dict[str, Any], loop: Any) -> dict[str, Any]:
+    """Return the decoded `state` of the training `loop` with all of today's entries."""
+    if "parameters" in state:
+        return ADDED_TO_LOOPS | ADDED_UNDER_PYTORCH | state
+    if "records" in state and "journal" not in state["records"]:
+        return state | {"records": _move_to_journal(state["records"], loop.recorder.journal)}
+    return ADDED_TO_LOOPS | state
+
+
+def _move_to_journal(tables: dict[str, Any], journal: Any) -> dict[str, Any]:
+    """Append the `tables` of a curve to the `journal`; version 0.2 saved them in the checkpoint."""
+    snapshots = [
+        entry if isinstance(entry, dict) else journal.snapshots.commit(entry)
+        for entry in tables["snapshots"]
+    ]
+    changed = {
+        "due": {0: tables["due"]},
+        "snapshots": snapshots,
+        "events": tables["events"].tolist(),
+    }
+    journal.resume(None, {})
+    # Its seconds, bytes and messages count from the moment of the save.
+    return {"journal": journal.append(tables | changed), "now": (0.0, 0, 0)}
