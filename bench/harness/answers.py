@@ -11,7 +11,6 @@ from typing import NamedTuple
 from bench.harness.schedules.table import ScheduleRecord, overlap_gains
 from bench.output import fastest, rates
 from bench.output.numbers import count
-from bench.output.row_names import row_name
 from bench.output.schema import BoundRecord, ExponentRecord, LawRecord, SpeedupRecord, by_method
 
 QUESTIONS = {  # by the part of the run
@@ -120,7 +119,7 @@ def about_rates(exponents: Sequence[ExponentRecord]) -> str:
     """Answer whether the proved rates are attained."""
     rows = by_method(exponents)
     verdicts = [
-        (row_name(method), rates.row_verdict(row))
+        (method, rates.row_verdict(row))
         for method, row in rows.items()
         if rates.measured_verdicts(row)
     ]
@@ -150,9 +149,7 @@ def about_speedups(speedups: Sequence[SpeedupRecord]) -> str:
     if not speedups:
         return NOT_MEASURED
     checked = [record for record in speedups if record.verdict]
-    verdicts = [
-        (f"{row_name(record.method)} with {record.cluster}", record.verdict) for record in checked
-    ]
+    verdicts = [(f"{record.method} with {record.cluster}", record.verdict) for record in checked]
     if faults := _faults("round time", verdicts):
         return f"The simulated times cannot be trusted. {faults}"
 
@@ -176,7 +173,7 @@ def about_speedups(speedups: Sequence[SpeedupRecord]) -> str:
 
 
 def _plain(name: str) -> str:
-    return PLAIN_NAMES.get(name, row_name(name))
+    return PLAIN_NAMES.get(name, name)
 
 
 def about_schedules(records: Sequence[ScheduleRecord]) -> str:

@@ -13,7 +13,8 @@ from typing import Any
 import numpy as np
 
 from bench.harness.arithmetic import fingerprint
-from bench.output.schema import Numbers, build
+from bench.output.migrate import upgrade
+from bench.output.schema import Numbers, build, with_synonyms
 from bench.perfmodel.cluster import NamedNetwork
 from mpiddl import stragglers
 from mpiddl.comm.fabric import HostNetwork, Network
@@ -24,7 +25,7 @@ from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 
-FORMAT = 2  # file format version; increment it when the meaning of a field changes
+FORMAT = 3  # increment it when a key or its meaning changes, and extend `migrate`
 REMEDY = "write it again with python -m mpiddl bench --out DIR"
 
 
@@ -88,7 +89,7 @@ def to_json(
     time per gradient, and `rounding_ids` are those of the other ranks.
     """
     instance = run.problem
-    return {
+    recording = {
         "format": FORMAT,
         "variant": str(run.variant),
         "problem": instance.name,
@@ -96,15 +97,15 @@ def to_json(
         "n": instance.workers,
         "servers": run.variant.architecture.servers,
         "seed": instance.seed,
-        # `schema.STORED_KEYS` and `KEY_OF_FIELD` give the field for each such stored key.
-        "clocks": run.rounds,
-        "every": run.eval_every,
+        "rounds": run.rounds,
+        "eval_every": run.eval_every,
         "gradient_seconds": seconds,
         "network": {"name": network.name, **asdict(network.network)},
-        "arithmetic": sorted({fingerprint(), *rounding_ids}),
+        "rounding_ids": sorted({fingerprint(), *rounding_ids}),
         "curve": curve.as_dict(),
-        "services": dict(zip(EVENT_FIELDS, np.asarray(event_log).T.tolist(), strict=True)),
+        "event_log": dict(zip(EVENT_FIELDS, np.asarray(event_log).T.tolist(), strict=True)),
     }
+    return with_synonyms(recording)
 
 
 def load_all(folder: Path, only: str | None = None) -> list[Recording]:
@@ -125,7 +126,7 @@ def load_all(folder: Path, only: str | None = None) -> list[Recording]:
 def load(path: Path) -> Recording:
     """Load the recording at `path`, checking its format version and the run it describes."""
     try:
-        data = json.loads(path.read_text("utf-8"))
+        data = upgrade("replay", json.loads(path.read_text("utf-8")))
     except OSError as error:
         raise ConfigurationError(f"{path} cannot be read: {error.strerror or error}") from None
     except ValueError as error:
@@ -138,7 +139,7 @@ def load(path: Path) -> Recording:
         )
 
     saved = build(_RecordingSchema, data, str(path))
-    event_log = _columns(saved.event_log, EVENT_FIELDS, path, "services", (int,))
+    event_log = _columns(saved.event_log, EVENT_FIELDS, path, "event_log", (int,))
     curve = _columns(saved.curve, COLUMNS, path, "curve", (int, float, type(None)))
     rows = np.array([event_log[name] for name in EVENT_FIELDS], dtype=np.int64).T
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from bench.output.row_names import PICTURED_ROWS, row_name
+from bench.output.rates import PICTURED_ROWS
 from bench.output.schema import CONVEX, NONCONVEX, STRONGLY_CONVEX, BoundCurve, ExponentRecord
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def pictured_curves(records: Sequence[ExponentRecord]) -> dict[str, dict[str, Bo
     """Return the curves of the picture by class of losses and row; none from an earlier file."""
     curves: dict[str, dict[str, BoundCurve]] = {}
     for record in records:
-        row = row_name(record.method)
+        row = record.method
         curve = record.bound_curve
         if curve and curve.steps and row in PICTURED_ROWS and record.losses in ERROR_LABELS:
             curves.setdefault(record.losses, {})[row] = curve

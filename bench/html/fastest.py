@@ -10,7 +10,6 @@ from bench.html.pictures import RC_PARAMS, embed, placeholder
 from bench.html.tables import badge, data_table, scrollable
 from bench.output import fastest
 from bench.output.numbers import DASH
-from bench.output.row_names import row_name
 from bench.output.schema import SpeedupRecord, by_method
 
 if TYPE_CHECKING:
@@ -35,7 +34,7 @@ def section(records: Sequence[SpeedupRecord], with_plots: bool) -> Markup:
         if has_verdicts:
             verdict = fastest.row_verdict(row)
             texts.append(badge(verdict) if verdict else DASH)
-        title = element("th", row_name(method), element("small", row[0].name), scope="row")
+        title = element("th", method, element("small", row[0].name), scope="row")
         body.append(element("tr", title, *(element("td", text) for text in texts)))
     table = data_table("Speed-ups", headers, body, "variants")
 
@@ -47,10 +46,7 @@ def section(records: Sequence[SpeedupRecord], with_plots: bool) -> Markup:
         with rc_context(RC_PARAMS):
             parts.append(embed(draw(records, colour=placeholder), CAPTION))
 
-    variants = (
-        element("li", f"{row_name(cell.method)}, {cell.cluster}: {cell.variant}")
-        for cell in records
-    )
+    variants = (element("li", f"{cell.method}, {cell.cluster}: {cell.variant}") for cell in records)
     summary = element("summary", "The variant in each cell")
     parts.append(element("details", summary, element("ul", *variants)))
     return join(parts)
@@ -81,7 +77,7 @@ def draw(records: Sequence[SpeedupRecord], colour: Callable[[str], str]) -> Figu
         axes.axvline(1, color=colour("muted"), linewidth=0.8)
         axes.set(xscale="log", facecolor="none", ylim=(len(methods) - 0.5, -0.5))
         axes.set_xticks([0.1, 0.3, 1, 3, 10], ["0.1", "0.3", "1", "3", "10"])
-        axes.set_yticks(range(len(methods)), [*map(row_name, methods)], parse_math=False)
+        axes.set_yticks(range(len(methods)), [*methods], parse_math=False)
         axes.minorticks_off()
         axes.tick_params(color=colour("muted"), labelcolor=colour("ink"), labelsize=9, left=False)
         axes.spines[["top", "right", "left"]].set_visible(False)

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from bench.harness import answers
 from bench.harness.families import MEANING_OF_HOLDS
+from bench.html import bounds_on_data as on_data
 from bench.html import cells as method_grid
 from bench.html import (
     checks,
@@ -295,12 +296,15 @@ def _describe_step_sizes(results: ResultFolder, name: str, rows: Sequence[RowRec
 def _bounds(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
     if results.bounds:
         first = results.bounds[0]
-        parts = [intro(" ".join(bounds.introduction(first)))]
-        legend = bounds.LEGEND if first.terms else bounds.LEGEND_ON_DATA
+        if first.terms:
+            opening, legend, table = bounds.introduction, bounds.LEGEND, tables.bounds
+        else:
+            opening, legend, table = on_data.introduction, on_data.LEGEND, on_data.table
+        parts = [intro(" ".join(opening(first)))]
         entries = (element("li", element("b", name), f": {text}") for name, text in legend.items())
         parts.append(element("ul", *entries, class_="checks"))
 
-        parts.append(tables.bounds(results.bounds))
+        parts.append(table(results.bounds))
         conclusions = (element("li", text) for text in bounds.conclusions(results.bounds))
         parts.append(element("ul", *conclusions))
 

@@ -10,7 +10,6 @@ from bench.html.markup import Markup, element, intro, join
 from bench.html.pictures import RC_PARAMS, embed, placeholder
 from bench.html.tables import badge, data_table, scrollable
 from bench.output import rates
-from bench.output.row_names import row_name
 from bench.output.schema import EXPONENTIAL, ExponentRecord, by_method
 
 if TYPE_CHECKING:
@@ -115,7 +114,7 @@ def _row(row: Sequence[ExponentRecord], classes: Sequence[str], has_bound_column
     if has_bound_column:
         texts.append(rates.bound_text(row))
     data = (element("td", text) for text in texts)
-    return element("tr", name, *data, id=_anchor(row_name(row[0].method)))
+    return element("tr", name, *data, id=_anchor(row[0].method))
 
 
 def _anchor(method: str) -> str:
@@ -124,7 +123,7 @@ def _anchor(method: str) -> str:
 
 def theorems_of(method: str, records: Sequence[ExponentRecord]) -> Markup:
     """Return a paragraph that leads from a variant to its row in the table of rates."""
-    theorems = dict.fromkeys(one.theorem for one in records if row_name(one.method) == method)
+    theorems = dict.fromkeys(one.theorem for one in records if one.method == method)
     opening = "In the table of rates, this method is "
     command = element("code", f"python -m mpiddl theory show {shlex.quote(method)}")
     if not theorems:  # the run has not measured it

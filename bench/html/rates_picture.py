@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from bench.output import rates
-from bench.output.row_names import row_name
 from bench.output.schema import (
     CONVEX,
     LEADING,
@@ -55,8 +54,7 @@ def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Fig
 
     for index, (method, row) in enumerate(rows.items()):
         left, right = _panels(figure, index, lines)
-        title = row_name(method)
-        left.set_title(title, loc="left", fontsize=9, fontweight="bold", color=colour("ink"))
+        left.set_title(method, loc="left", fontsize=9, fontweight="bold", color=colour("ink"))
         cells = rates.by_losses(row).values()
 
         against_steps = (_in_own_variable(record) for record in row if record.variable == "T")

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from bench.harness.schedules.table import ScheduleRecord
 from bench.harness.timelines.bars import Timeline
+from bench.output.migrate import upgrade
 from bench.output.schema import (
     BoundRecord,
     CellRecord,
@@ -74,7 +75,9 @@ def read(folder: Path) -> ResultFolder:
         rows=_records(RowRecord, folder / "table.json"),
         curves=_records(CurveRecord, folder / "curves.json"),
         verdicts=_records(VerdictRecord, folder / "verdicts.json"),
-        replays=[build(ReplayRecord, _load(path), str(path)) for path in replays],
+        replays=[
+            build(ReplayRecord, upgrade("replay", _load(path)), str(path)) for path in replays
+        ],
         cells=_records(CellRecord, folder / "cells.json", optional=True),
         timelines=_records(Timeline, folder / "timelines.json", optional=True),
         plots=_records(PlotRecord, folder / "plots.json", optional=True),
@@ -106,7 +109,7 @@ def _load(path: Path) -> Any:
 
 
 def _records(kind: type[T], path: Path, optional: bool = False) -> list[T]:
-    entries = [] if optional and not path.exists() else _load(path)
+    entries = [] if optional and not path.exists() else upgrade(path.stem, _load(path))
     if not isinstance(entries, list):
         raise ConfigurationError(f"{path} is not a JSON list: run bench again")
     return [build(kind, entry, f"{path}, entry {at}") for at, entry in enumerate(entries)]

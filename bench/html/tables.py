@@ -214,8 +214,6 @@ def _step(row: RowRecord) -> _Cell:
 
 def bounds(records: Sequence[BoundRecord]) -> Markup:
     """Return the table of proved bounds."""
-    if not records[0].terms:
-        return _bounds_on_data(records)
     names = [f"{term}, {kind}" for term in TERM_LABELS.values() for kind in ("measured", "proved")]
     names = ["rule", "verdict", *names, "bugs caught"]
     headers = (element("th", name, scope="col") for name in names)
@@ -225,27 +223,6 @@ def bounds(records: Sequence[BoundRecord]) -> Markup:
             element("th", bound.rule, _small(bound.reason), scope="row"),
             element("td", badge(bound.verdict)),
             *(element("td", text) for text in bound_cells(bound)),
-        )
-        for bound in records
-    )
-    return scrollable(data_table("Proved bounds", headers, body, "variants"), "table of bounds")
-
-
-def _bounds_on_data(records: Sequence[BoundRecord]) -> Markup:
-    """Return the table of a result folder of version 0.6.0."""
-    names = "rule", "verdict", "measured", "proved", "proved / measured", "catalogue", "isolated"
-    headers = (element("th", name, scope="col") for name in names)
-
-    body = (
-        element(
-            "tr",
-            element("th", bound.rule, _small(bound.reason), scope="row"),
-            element("td", badge(bound.verdict)),
-            element("td", format_plain(bound.measured, 3)),
-            element("td", format_plain(bound.proved, 3)),
-            element("td", format_plain(bound.looseness, 3)),
-            element("td", format_plain(bound.catalogue, 3), _small(bound.theorem)),
-            element("td", format_plain(bound.isolated, 3)),
         )
         for bound in records
     )

@@ -13,20 +13,12 @@ LEGEND = {
     "nonconvex": "the mean squared gradient on a cosine, with its own proof; others use quadratics",
     "bugs caught": "of those planted on purpose, such as short steps; no verdict depends on it",
 }
-LEGEND_ON_DATA = {  # of a result folder of version 0.6.0
-    "measured": "the workers' mean squared distance from the optimum at the end of one MPI run",
-    "proved": "a bound on its expectation, derived from the rule's code and checked exactly",
-    "catalogue": "a theorem proved by hand, at the initial noise; most bound only the mean model",
-    "isolated": "the control: workers that never communicate. A bound must exclude them to count",
-}
 SMALLEST_SHOWN = 1e-6  # a measured bias below it is what is left of the start
 
 
 def setting_of(bound: BoundRecord) -> str:
     """Return what was trained for a table of bounds."""
     steps = f"{bound.steps} steps of size {bound.step_size:g}"
-    if not bound.terms:
-        return f"ridge {bound.ridge}, {bound.workers} workers with sorted shards, {steps}"
     workers = "MPI ranks" if bound.backend == "mpi" else "simulated workers"
     repeated = f"; MPI repeats the first {bound.mpi_steps}" if bound.mpi_steps else ""
     return f"{bound.workers} {workers}, {steps}{repeated}"
@@ -34,8 +26,6 @@ def setting_of(bound: BoundRecord) -> str:
 
 def introduction(bound: BoundRecord) -> list[str]:
     """Return the sentences above a table of bounds."""
-    if not bound.terms:
-        return [f"Rules of the survey, trained with {setting_of(bound)}."]
     losses = f"{bound.L:g}-smooth, {bound.mu:g}-strongly convex losses"
     return [
         f"Bounds proved from each rule's code for all {losses}.",

@@ -6,7 +6,6 @@ from rich.table import Table
 from rich.text import Text
 
 from bench.output.numbers import format_plain
-from bench.output.row_names import row_name
 from bench.output.schema import SpeedupRecord, by_method
 from bench.output.tables import plain_table
 from mpiddl.inputs.errors import escaped
@@ -71,7 +70,7 @@ def row_verdict(row: Sequence[SpeedupRecord]) -> str:
 def failures(records: Sequence[SpeedupRecord]) -> list[str]:
     """Return a sentence for each round that misses its formula."""
     return [
-        f"{row_name(record.method)} with {record.cluster}: a round takes as long as "
+        f"{record.method} with {record.cluster}: a round takes as long as "
         f"{format_plain(record.round_time, 3)} gradients, and its formula gives "
         f"{format_plain(record.predicted_round_time, 3)}"
         for record in records
@@ -86,7 +85,7 @@ def terminal_table(records: Sequence[SpeedupRecord], width: int) -> Table:
     table = plain_table("method", "lr", *clusters(records), *last_column, ruled=False)
     for method, row in by_method(records).items():
         verdict = [row_verdict(row) or "-"] if has_verdicts else []
-        table.add_row(Text(escaped(row_name(method))), step_sizes(row), *map(cell, row), *verdict)
+        table.add_row(Text(escaped(method)), step_sizes(row), *map(cell, row), *verdict)
 
     if max(map(len, table_lines(table))) > width:
         for column in table.columns:

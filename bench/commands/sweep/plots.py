@@ -135,8 +135,7 @@ def _curves(
         x = getattr(row.curve, column)[1:]
         score = _scaled(row, row.curve.score[1:])
         style = styles[row.name]
-        if x:  # a summary of version 0.8 has neither steps nor deviations
-            ax.plot(x, score, **style)
+        ax.plot(x, score, **style)
 
         if any(row.curve.score_std):
             deviation = _scaled(row, row.curve.score_std[1:])

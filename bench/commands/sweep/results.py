@@ -119,7 +119,14 @@ def _mean_curve(outcomes: Sequence[Outcome], epochs_per_step: float) -> SweepCur
         deviations = np.std([run.curve["accuracy"] for run in outcomes], axis=0, ddof=1).tolist()
 
     epochs = epochs_per_step * steps
-    return SweepCurve(epochs.tolist(), **means, steps=steps.tolist(), accuracy_std=deviations)
+    return SweepCurve(
+        epochs.tolist(),
+        **means,
+        steps=steps.tolist(),
+        accuracy_std=deviations,
+        score=means["accuracy"],
+        score_std=deviations,
+    )
 
 
 def _target(rows: Sequence[SweepRow], problem: str) -> float | None:

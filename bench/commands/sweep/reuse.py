@@ -8,6 +8,7 @@ Other candidates are in doubt, as after an upgrade. Of a row's runs from one ver
 *witnesses* are repeated in full, and all are reused if they agree. This is evidence, and no proof.
 """
 
+import re
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
@@ -30,6 +31,8 @@ START_ROUNDS = 2  # the second one uses the state that the first left, such as a
 ROUNDING = 1e-5  # the relative difference between float32 curves of different CPUs
 START_ROUNDING = 1e-4  # a compressor may round single entries the other way
 REPORTED_COLUMNS = ("step", "seconds", "bytes", "loss", "accuracy")
+# Among a TorchProblem's options. Like the hashes of code, it may change while the results do not.
+WEIGHTS_HASH = re.compile(r"(?<=torch.manual_seed', ')\w+")
 
 OTHER_DATA = "the data, the shards or the initial model changed, or are drawn without a seed"
 OTHER_RESULT = (
@@ -154,16 +157,11 @@ def review_row(
 
 def by_version(candidates: Sequence[Candidate]) -> list[list[Candidate]]:
     """Group the runs in doubt of one row, given oldest first."""
-    # Version 0.9 stored a hash of the data, "contents", which also depends on the seed.
-    hashes = {tuple(map(run.settings.get, ("code", "seed", "contents"))) for _, run in candidates}
-    has_several_data_sets = len(hashes) > len({key[:2] for key in hashes})
-
     groups: dict[Hashable, list[Candidate]] = {}
     for job, run in candidates:
         version = (
             run.settings.get("code"),
             run.origin and tuple(run.origin.start),
-            has_several_data_sets and run.settings.get("contents"),
             run.diverged and job.key,  # a remedy for divergence need not show in other runs
         )
         groups.setdefault(version, []).append((job, run))

@@ -5,8 +5,7 @@ several processes can share the folder.
 """
 
 import json
-import re
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import asdict, replace
 from hashlib import sha256
 from pathlib import Path
@@ -14,9 +13,11 @@ from typing import cast
 
 import numpy as np
 
+from bench.commands.sweep.migrate import unknown_factory, upgrade
 from bench.commands.sweep.problems import SweptProblem
 from bench.commands.sweep.reuse import (
     OTHER_RESULT,
+    WEIGHTS_HASH,
     Candidate,
     Review,
     agree,
@@ -30,9 +31,6 @@ from bench.output.files import write
 from bench.output.schema import StoredRun, build
 from mpiddl.errors import ConfigurationError
 from mpiddl.runtime.record import COLUMNS, Curve
-
-# Among a TorchProblem's options. Like the hashes of code, it may change while the results do not.
-WEIGHTS_HASH = re.compile(r"(?<=torch.manual_seed', ')\w+")
 
 
 class RunStore:
@@ -50,9 +48,9 @@ class RunStore:
         self._code = code_digest(plugins)
         self._saved: dict[str, list[StoredRun]] = {}
         self._order: dict[str, int] = {}  # in which runs were saved, by their settings
-        for position, run in enumerate(self._read_all()):
+        for position, run in enumerate(self._read()):
             self._order[str(run.settings)] = position
-            self._saved.setdefault(_lookup_keys(run.settings)[0], []).append(run)
+            self._saved.setdefault(_key(run.settings), []).append(run)
 
     def review(self, row: Sequence[Job]) -> dict[Hashable, Review]:
         """Return the `reviews` for the jobs of one row; this simulates its first rounds."""
@@ -110,7 +108,7 @@ class RunStore:
     def count_others(self) -> int:
         """Return how many runs in the folder have settings that this command does not list."""
         listed = {key for review in self.reviews.values() for key in _lookup_keys(review.settings)}
-        return len({_lookup_keys(run.settings)[0] for run in self._read_all()} - listed)
+        return len({_key(run.settings) for run in self._read()} - listed)
 
     def _settings(self, job: Job) -> dict[str, str]:
         run = job.run
@@ -135,33 +133,31 @@ class RunStore:
         }
         return {name: str(value) for name, value in settings.items()}
 
-    def _read_all(self) -> Iterator[StoredRun]:
-        """Yield the runs in the folder, oldest first, and note the damaged ones."""
+    def _read(self) -> list[StoredRun]:
+        """Return the runs in the folder, oldest first, and note the damaged ones."""
+        runs = []
         files = sorted(filter(Path.is_file, self.folder.glob("*.json")))
         for path in sorted(files, key=lambda file: file.stat().st_mtime):
             try:
                 run = build(StoredRun, json.loads(path.read_text("utf-8-sig")), str(path))
                 if int(run.settings["rounds"]) in _curve(run)["clock"]:
-                    yield run
+                    runs.append(run)
                 else:
                     self.damaged.add(path.name)
             except (OSError, ValueError, KeyError, ConfigurationError):
                 self.damaged.add(path.name)
+        return upgrade(runs)
+
+
+def _key(settings: Mapping[str, str]) -> str:
+    """Return the settings without what an edit of the code or the model may change."""
+    kept = sorted(settings.keys() - {"code", "buckets"})
+    return "\n".join(WEIGHTS_HASH.sub("", settings[name]) for name in kept)
 
 
 def _lookup_keys(settings: Mapping[str, str]) -> list[str]:
-    """Return the key of a run with these settings, then the one that versions up to 0.9 gave it.
-
-    Keys omit the hashes of code and weights. They name the factory, or else the model's shape.
-    """
-
-    def without(*names: str) -> str:
-        kept = sorted(settings.keys() - {"code", "contents", *names})
-        return "\n".join(WEIGHTS_HASH.sub("", settings[name]) for name in kept)
-
-    if "factory" not in settings:
-        return [without()]
-    return [without("buckets"), without("factory")]
+    """Return the keys of the saved runs that a job with these settings may reuse."""
+    return [_key(settings), _key({**settings, "factory": unknown_factory(settings)})]
 
 
 def _curve(run: StoredRun) -> Curve:

@@ -77,12 +77,12 @@ def changed(path, change):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("cpu", [{}, {"arithmetic": ["another"]}, {"arithmetic": []}])
+@pytest.mark.parametrize("cpu", [{}, {"rounding_ids": ["another"]}, {"rounding_ids": []}])
 def test_a_changed_arrival_order_is_detected(path, cpu):
     def swap(content):
         """Swap two events of different workers on one server."""
         content.update(cpu)
-        events = content["services"]
+        events = content["event_log"]
         rows = list(zip(*(events[name] for name in EVENT_FIELDS), strict=True))
         at = next(
             i
@@ -90,7 +90,7 @@ def test_a_changed_arrival_order_is_detected(path, cpu):
             if rows[i][:2] == rows[i + 1][:2] and rows[i][2] != rows[i + 1][2]
         )
         rows[at], rows[at + 1] = rows[at + 1], rows[at]
-        content["services"] = dict(
+        content["event_log"] = dict(
             zip(EVENT_FIELDS, map(list, zip(*rows, strict=True)), strict=True)
         )
 
@@ -122,9 +122,9 @@ def test_rounding_errors_are_allowed_unless_the_cpu_is_the_same(path, recorded_o
     def change(content):
         content["curve"]["loss"][2] *= 1 + error
         if recorded_on == "another":
-            content["arithmetic"] = ["another"]
+            content["rounding_ids"] = ["another"]
         elif recorded_on == "unknown":  # as recorded by version 0.1
-            del content["arithmetic"]
+            del content["rounding_ids"]
 
     assert replay_recording(load(changed(path, change))).verdict == verdict
 
@@ -132,7 +132,7 @@ def test_rounding_errors_are_allowed_unless_the_cpu_is_the_same(path, recorded_o
 def test_the_name_stays_readable_in_80_columns_on_another_cpu(path):
     def change(content):
         content["curve"]["loss"][2] *= 1 + 3e-16
-        content["arithmetic"] = ["another"]
+        content["rounding_ids"] = ["another"]
 
     replayed = replay_recording(load(changed(path, change)))
     replayed = replace(replayed, recording=replace(replayed.recording, name="asp--digits"))
@@ -174,13 +174,13 @@ BROKEN = {
     "another number of servers": lambda content: content.update(servers=7),
     "an unknown problem": lambda content: content.update(problem="nosuch"),
     "an unknown option": lambda content: content.update(options={"nosuch": 1}),
-    "more rounds than events": lambda content: content.update(clocks=13),
-    "no column": lambda content: content["services"].pop("worker"),
+    "more rounds than events": lambda content: content.update(rounds=13),
+    "no column": lambda content: content["event_log"].pop("worker"),
     "a column too many": lambda content: content["curve"].update(more=[1]),
     "a short column": lambda content: content["curve"]["loss"].pop(),
-    "a text for a worker": lambda content: content["services"]["worker"].__setitem__(0, "x"),
-    "a fractional worker": lambda content: content["services"]["worker"].__setitem__(0, 0.5),
-    "no events": lambda content: content.update(services={name: [] for name in EVENT_FIELDS}),
+    "a text for a worker": lambda content: content["event_log"]["worker"].__setitem__(0, "x"),
+    "a fractional worker": lambda content: content["event_log"]["worker"].__setitem__(0, 0.5),
+    "no events": lambda content: content.update(event_log={name: [] for name in EVENT_FIELDS}),
     "no network": lambda content: content.update(network={}),
     "a negative latency": lambda content: content["network"].update(alpha=-1),
     "a text for a number": lambda content: content.update(n="3"),

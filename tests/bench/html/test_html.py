@@ -155,7 +155,13 @@ def test_every_plot_has_alternative_text(unchanged):
 
 def test_markup_in_names_is_escaped(folder):
     def odd(rows: list[dict[str, Any]]) -> None:
-        rows[0] |= {"name": ODD, "problem": ODD, "variant": ODD, "when": ODD, "with_whom": ODD}
+        rows[0] |= {
+            "name": ODD,
+            "problem": ODD,
+            "variant": ODD,
+            "synchronization": ODD,
+            "architecture": ODD,
+        }
 
     def odd_claims(verdicts: list[dict[str, Any]]) -> None:
         verdicts[0] |= {"claim": ODD, "theorem": ODD, "reason": ODD, "outcome": ODD}
@@ -199,8 +205,8 @@ def test_empty_results_give_a_valid_page(folder):
 
 
 def test_missing_values_get_placeholders(folder):
-    optional = ("gap", "gap_low", "gap_high", "accuracy", "bytes_formula", "staleness", "same")
-    optional += ("seconds_to_target", "bytes_to_target", "step_size", "virtual_seconds")
+    optional = ("gap", "gap_low", "gap_high", "accuracy", "bytes_formula", "staleness", "identical")
+    optional += ("seconds_to_target", "bytes_to_target", "step_size", "simulated_seconds")
 
     def forget(rows: list[dict[str, Any]]) -> None:
         rows[0] |= dict.fromkeys(optional)
@@ -247,7 +253,7 @@ def test_runs_without_snapshots_or_events_are_left_out(folder):
 
     change(folder, "curves.json", shorten)
     for path in (folder / "replays").glob("*.json"):
-        change(path.parent, path.name, lambda replay: replay.update(services={}))
+        change(path.parent, path.name, lambda replay: replay.update(event_log={}))
     page = check(written(folder))
     assert not page.faults()
     assert "No curves were written" in page.text
@@ -278,7 +284,7 @@ def test_a_missing_or_broken_file_is_named(folder, name, content):
     ("name", "field", "value"),
     [
         ("table.json", "gap", "0.1"),
-        ("table.json", "best", 1),
+        ("table.json", "is_best", 1),
         ("table.json", "n", None),
         ("curves.json", "loss", ["0.1"]),
         ("curves.json", "loss", [0.1]),
@@ -357,7 +363,11 @@ def test_only_a_clear_lead_gets_the_star_and_every_mark_has_a_legend(gap, marks)
 
 def test_every_cell_of_the_table_stands_under_its_heading():
     values = {"gap_over_bsp": 1.5, "accuracy": 0.25, "total_bytes": 7e6, "simulated_seconds": 9.0}
-    values |= {"seconds_to_target": 0.002, "bytes_to_target": 3e3, "exposed": {"simulator": 0.5}}
+    values |= {
+        "seconds_to_target": 0.002,
+        "bytes_to_target": 3e3,
+        "wait_fractions": {"simulator": 0.5},
+    }
     row = RowRecord("p", "bsp", "bsp", "bsp", "allreduce", "identity", 4, 8, 0.5, **values)
     page = variants([row], "p", "f - f*")
     titles, cells = re.findall(r'scope="col"[^>]*>([^<]*)', page), re.findall("<td>([^<]*)", page)

@@ -15,7 +15,6 @@ from bench.commands.run.fastest.setting import (
     Setting,
 )
 from bench.output.numbers import count
-from bench.output.row_names import row_name
 
 
 def describe(setting: Setting) -> str:
@@ -45,7 +44,7 @@ def _variant_strings(setting: Setting) -> list[str]:
     for method in setting.methods:
         if method.spec != BASELINE.spec and method.title != method.spec.short_text:
             remark = ", or with a step size from the grid" if method.default_step_size else ""
-            lines.append(f"{row_name(method.title)}: {method.spec.short_text}{remark}")
+            lines.append(f"{method.title}: {method.spec.short_text}{remark}")
     return lines
 
 
@@ -97,9 +96,7 @@ def _step_sizes(setting: Setting) -> str:
         chosen_for = "each row" if setting.tunes_each_row else "synchronous SGD"
         sentences = [f"The step size (lr) is the best for {chosen_for} among {grid}."]
 
-    if fixed := [
-        f"'{row_name(method.title)}'" for method in setting.methods if method.keeps_step_size
-    ]:
+    if fixed := [f"'{method.title}'" for method in setting.methods if method.keeps_step_size]:
         sentences.append(f"These rows keep their own instead: {', '.join(fixed)}.")
     if ONE_WORKER in setting.methods:
         sentences.append(f"'{ONE_WORKER.title}' is tuned separately.")

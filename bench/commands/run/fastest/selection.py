@@ -25,7 +25,6 @@ from bench.harness.variants import AUTO_TOPK, step_size_grid
 from bench.inputs.dataset import Dataset
 from bench.options import PART_OPTIONS, Options
 from bench.output.numbers import count
-from bench.output.row_names import row_name
 from mpiddl.architecture.allreduce import group_size
 from mpiddl.architecture.shared import Shared
 from mpiddl.errors import ConfigurationError
@@ -60,7 +59,7 @@ def select_setting(options: Options, source: str | Dataset) -> Setting:
         except ConfigurationError as error:
             if method in (BASELINE, *requested):
                 raise
-            notices.append(f"left out: {row_name(method.title)}: {error}")
+            notices.append(f"left out: {method.title}: {error}")
 
     # Each size divides `RANKS`, a power of two, so smaller groups also lie within these hosts.
     largest_group = max(group_size(method.spec.parsed.architecture) for method in methods)
@@ -99,7 +98,7 @@ def _compression_notices(setting: Setting, seed: int) -> list[str]:
             with warnings.catch_warnings(action="ignore"):  # training gives these again
                 share = first_round_bytes(Trial(method, seed, setting=setting)) / dense_bytes
             if share > POOR_COMPRESSION:
-                shares.append(f"'{row_name(method.title)}' sends {share:.0%}")
+                shares.append(f"'{method.title}' sends {share:.0%}")
 
     if not shares:
         return []

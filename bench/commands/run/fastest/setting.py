@@ -53,12 +53,12 @@ TITLES = {  # of the default rows, by the name of the variant
     "bsp": "Synchronous SGD",
     "local-4": "Local SGD, 4 steps",
     "pipe-1": "Pipelined SGD",
-    "asp": "Asynchronous servers",
+    "asp": "ASP",
     "sgp": "Gossip with one peer",
     "ef-sign-auto": "Signs",
     "ef-sign": "Signs, gathered",
     "ef-top-k-auto": "Top 10 %",
-    "power-sgd": "Matrices of rank 2",
+    "power-sgd": "PowerSGD",
 }
 METHODS = {name: Method(title, parse_spec(name)) for name, title in TITLES.items()}
 QUICK_METHODS = ("bsp", "asp", "power-sgd")

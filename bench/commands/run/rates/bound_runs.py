@@ -24,7 +24,7 @@ from bench.commands.run.rates.training import (
     simulate_quietly,
     weights_of_gradients,
 )
-from bench.output.row_names import PICTURED_ROWS
+from bench.output.rates import PICTURED_ROWS
 from bench.output.schema import ADDED, LEADING
 from mpiddl.arrays import Array
 from mpiddl.errors import MpiddlError

@@ -38,7 +38,6 @@ from bench.html.fastest import section
 from bench.output.console import Progress
 from bench.output.fastest import legend, terminal_table
 from bench.output.files import write
-from bench.output.row_names import row_name
 from bench.output.schema import SpeedupRecord, build
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.comm.collectives import allgathers, allreduces
@@ -97,7 +96,7 @@ def test_a_round_takes_the_time_of_its_formula_and_of_the_lesson(name):
     records = judged(*timed(name))
     assert [record.verdict for record in records] == ["HOLDS"] * 3
 
-    method = row_name(records[0].method)
+    method = records[0].method
     row = next(line for line in LESSON.splitlines() if line.startswith(f"| {method} |"))
     _, low_bandwidth, costly_messages = records
     assert f"| {low_bandwidth.round_time:.1f} | {costly_messages.round_time:.1f} |" in row

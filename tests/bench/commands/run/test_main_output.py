@@ -20,7 +20,6 @@ from bench.html import rates as rates_section
 from bench.html.results import ResultFolder, read
 from bench.output.better_rates import listed_as_better
 from bench.output.rates import UNMEASURED
-from bench.output.row_names import stored_name
 from bench.output.schema import (
     ADDED,
     EXPONENTIAL,
@@ -57,7 +56,7 @@ def exponents_of(method):
             for variable, power in ({"n": 0} | dict(proved.powers)).items():
                 better = listed_as_better(method.name, losses, term, variable)
                 yield ExponentRecord(
-                    stored_name(method.name),
+                    method.name,
                     method.leading,
                     rate.theorem,
                     EXPONENTIAL if is_exponential else term,

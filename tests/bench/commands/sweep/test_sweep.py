@@ -15,9 +15,10 @@ import pytest
 import mpiddl
 from bench.cli import parse
 from bench.commands.sweep import plots, sources, store
+from bench.commands.sweep.migrate import upgrade
 from bench.commands.sweep.results import cost_to_target
 from bench.commands.sweep.sources import code_digest
-from bench.output.schema import SweepCurve, SweepRow
+from bench.output.schema import StoredRun, SweepCurve, SweepRow
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim.sgd import SGD
 from mpiddl.recipes import recipes
@@ -129,7 +130,9 @@ def test_a_diverged_row_has_no_numbers(tmp_path, capsys):
     ("target", "cost"), [(0.05, (0, 0)), (0.3, (1, 10)), (0.7, (5, 50)), (0.95, None)]
 )
 def test_cost_is_interpolated_at_the_first_crossing(target, cost):
-    curve = SweepCurve([], [0, 2, 4, 6, 8], [0, 20, 40, 60, 80], [], [0.1, 0.5, 0.5, 0.9, 0.2])
+    curve = SweepCurve(
+        [], [0, 2, 4, 6, 8], [0, 20, 40, 60, 80], [], [], score=[0.1, 0.5, 0.5, 0.9, 0.2]
+    )
     assert cost_to_target(curve, target) == pytest.approx(cost)
 
 
@@ -315,7 +318,7 @@ def test_a_band_is_one_standard_deviation_wide(original):
 def test_error_bars_stay_between_0_and_100_percent():
     figures = pytest.importorskip("matplotlib.figure")
     rows = [
-        SweepRow("digits", "iid", "bsp", n, "", 1, accuracy=accuracy, accuracy_std=0.5)
+        SweepRow("digits", "iid", "bsp", n, "", 1, score=accuracy, score_std=0.5)
         for n, accuracy in ((2, 0.25), (4, 0.75), (8, None))
     ]
     axes = figures.Figure().subplots()
@@ -372,3 +375,12 @@ def test_a_long_title_stays_inside_the_figure(original):
         figure.draw_without_rendering()
     left, right = (axes.title.get_window_extent() for axes in figure.axes)
     assert 0 < left.x0 < left.x1 < right.x0 < right.x1 < figure.bbox.x1
+
+
+@pytest.mark.parametrize(("last_hash", "versions"), [("a", 1), ("changed", 3)])
+def test_released_runs_on_changed_data_count_as_other_versions(last_hash, versions):
+    runs = [
+        StoredRun({"code": "0.9", "seed": seed, "contents": contents}, {}, False, 0, 0)
+        for seed, contents in (("0", "a"), ("1", "b"), ("0", last_hash))
+    ]
+    assert len({run.settings["code"] for run in upgrade(runs)}) == versions

@@ -196,7 +196,7 @@ def test_a_network_that_release_0_9_0_swept_resumes(tmp_path, monkeypatch):
         folder, cases="--problem released_network --variant bsp --variant asp".split()
     )
     assert simulations == len(before)
-    assert [row.score for row in summary.rows] == [row.score for row in before]
+    assert [row.score for row in summary.rows] == [row.accuracy for row in before]
 
 
 def regression(workers, seed, sharding, batch, loss=None, bias=True, **options):
