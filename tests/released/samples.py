@@ -33,7 +33,7 @@ def pack(folder):
     """Return `folder` as an archive, without owners, times and what can be drawn again."""
 
     def anonymous(member):
-        if member.name.endswith((".html", ".pdf", ".svg", "__pycache__")):
+        if member.name.endswith((".html", ".pdf", ".png", ".svg", "__pycache__")):
             return None
         member.uid = member.gid = member.mtime = 0
         member.uname = member.gname = ""

@@ -13,7 +13,7 @@ from mpiddl import rules
 from mpiddl.rules.runtime.execution import UserRule, run_directly
 from mpiddl.rules.runtime.names import SHIPPED, Graphs, function_of
 from mpiddl.rules.runtime.worker import Workload
-from tests.released.rule_files import rule_files
+from tests.bench.rules.rule_files import rule_files
 
 
 def final_models(function, rounds=4):

@@ -15,9 +15,9 @@ from mpiddl.rules import survey
 from mpiddl.rules.runtime import private_arrays, self_test, users_code
 from mpiddl.rules.runtime.copying import copy_of
 from mpiddl.rules.runtime.private_arrays import PrivateArrays
+from tests.bench.rules.rule_files import FEATURES, UPDATES, rule_file
+from tests.bench.rules.rule_results import proof_result
 from tests.bench.rules.written_rules import SETTING, rules_in, source_of, trained
-from tests.released.compare import proof_result
-from tests.released.rule_files import FEATURES, UPDATES, rule_file
 from theory.rules.checker import purity
 from theory.rules.prover import NoProofError
 

@@ -11,7 +11,6 @@ import numpy as np
 WRONG = "another algorithm"
 REFUSED = "refused: "
 REFUSALS = {"NoProofError", "ConfigurationError"}
-# How the name of an input begins, and the release whose changelog lists its corrected result.
 
 
 def load(source, folder):

@@ -2,13 +2,13 @@
 
 import pytest
 
-from tests.released.compare import (
+from tests.bench.rules.rule_files import UPDATES, rule_file, rule_files
+from tests.bench.rules.rule_results import (
     REFUSED,
     WRONG,
     results_of,
     rule_result,
 )
-from tests.released.rule_files import UPDATES, rule_file, rule_files
 
 RULES = rule_files(mixtures=16)
 

@@ -1,7 +1,7 @@
 """Made-up files of rules. Each has a rule `written`, and the same algorithm as the rule `plain`.
 
 `written` keeps its momentum, counter and options in the ways that people do. `plain` uses only
-assigned names of the state, so its run is the right answer in every release.
+assigned names of the state, so its run is the right answer.
 """
 
 import random
