@@ -26,6 +26,12 @@ def commands(text: str) -> Iterator[list[str]]:
                     yield words
 
 
+def has_numbers(text: str, *numbers: object) -> bool:
+    """Whether `text` has these numbers in this order, whatever words stand between them."""
+    written = iter(re.findall(r"\d+(?:\.\d+)?(?:e-?\d+)?", text))
+    return all(str(number) in written for number in numbers)
+
+
 def answers_to(title: str) -> str:
     """The section of the course's answers whose heading starts with `title`."""
     sections = ANSWERS.read_text("utf-8").split("\n## ")

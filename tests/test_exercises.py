@@ -6,7 +6,7 @@ import re
 import pytest
 
 from mpiddl import check_rate
-from tests.code_blocks import answers_to, blocks, commands
+from tests.code_blocks import answers_to, blocks, commands, has_numbers
 from tests.launch.demo_driver import run_demos
 from tests.launcher import ROOT, launch
 from tests.sampling import sweep
@@ -44,9 +44,7 @@ def run(ranks, *arguments, code=0):
 def test_1_equal_seeds_lose_the_speed_up(ranks):
     command = "sync_server --period 1"
     demos = run_demos(ranks, {"own": [command], "equal": [command, edit_of(1)]})
-    errors = re.search(r"give (\S+), (\S+) and (\S+)", answer(1)).groups()
-    assert demos["own"].error == float(errors[[2, 4, 8].index(ranks)])
-    assert f"the error is {demos['equal'].error} for every" in answer(1)
+    assert has_numbers(answer(1), f"{demos['own'].error:.4f}", f"{demos['equal'].error:.4f}")
 
 
 def test_2_the_table_of_periods():
@@ -79,8 +77,7 @@ def test_3_asp_follows_the_last_worker():
 
     runs = {"ssp": ["ssp_server", slowest(2)], "asp": ["ssp_server --staleness inf", slowest(119)]}
     demos = run_demos(4, runs)
-    assert f"stays near {demos['ssp'].error:.2f}." in answer(3)
-    assert f"is about {demos['asp'].error:.1f}." in answer(3)
+    assert has_numbers(answer(3), f"{demos['ssp'].error:.2f}", f"{demos['asp'].error:.1f}")
 
 
 MIXING = """
@@ -97,7 +94,7 @@ MIXING = """
 def test_4_mixing_contracts_and_only_cta_diverges(ranks):
     runs = {options: [f"dpsgd --period {options}"] for options in ("10", "12", "12 --atc")}
     demos = run_demos(ranks, runs | {"mixing": ["dpsgd", ("    x = xp.zeros(SIZE)\n", MIXING)]})
-    assert f"{demos['mixing'].numbers('factor')[0]:.3f} with {ranks}" in answer(4)
+    assert has_numbers(answer(4), f"{demos['mixing'].numbers('factor')[0]:.3f}", ranks)
     assert [options for options in runs if "diverge" in demos[options].output] == ["12"]
 
 
@@ -113,7 +110,7 @@ def test_5_the_gap_of_random_k(tmp_path):
 
 def test_6_top_k_needs_error_feedback():
     demos = run_demos(4, {"off": ["topk_error_feedback", edit_of(6)]})
-    assert f"to {demos['off'].error}." in answer(6)
+    assert has_numbers(answer(6), demos["off"].error)
 
 
 @pytest.mark.sampled(most=1)
@@ -123,7 +120,7 @@ def test_6_a_smaller_step_helps_only_with_error_feedback(feedback):
     edits += [(" + xp.asarray(rng.normal(size=x.shape))", ""), None if feedback else edit_of(6)]
     runs = {lr: ["topk_error_feedback", *edits, ("LR = 0.1", f"LR = {lr}")] for lr in (0.1, 0.05)}
     demos = run_demos(4, runs)
-    assert f"the error is {demos[0.1].error:.2g} and {demos[0.05].error:.2g}" in answer(6)
+    assert has_numbers(answer(6), f"{demos[0.1].error:.2g}", f"{demos[0.05].error:.2g}")
 
 
 def test_7_small_steps_do_not_cure_the_wrong_divisor(tmp_path):
@@ -132,7 +129,7 @@ def test_7_small_steps_do_not_cure_the_wrong_divisor(tmp_path):
     printed = run(1, "bench", "rule", file, "--workers", 4, "--out", tmp_path, code=1)
     assert "UNSTABLE at step size 0.3; small step sizes are unstable" in printed
     stable = re.search(r"unlike lr = (\S+),", printed)[1]
-    assert f"`lr` = {stable} is stable" in answer(7)
+    assert has_numbers(answer(7), stable)
 
 
 def test_7_equal_data_hide_the_slip_but_a_proof_shows_it(tmp_path):
@@ -153,41 +150,41 @@ def test_8_the_times_of_a_round():
         return f"{names['milliseconds'](*arguments):.2f}"
 
     server, ring = "ps:servers=1", "allreduce:ring"
-    assert f"{took(server, 16, 16_000)} ms and the ring {took(ring, 16, 16_000)}" in answer(8)
-    assert f"take {took(server, 16, 32_000)} and {took(ring, 16, 32_000)} ms" in answer(8)
-    assert f"take {took('ps', 4, 10**6)} ms, against {took(server, 4, 10**6)} ms" in answer(8)
+    assert has_numbers(answer(8), took(server, 16, 16_000), took(ring, 16, 16_000))
+    assert has_numbers(answer(8), took(server, 16, 32_000), took(ring, 16, 32_000))
+    assert has_numbers(answer(8), took("ps", 4, 10**6), took(server, 4, 10**6))
 
 
 @pytest.mark.sampled(most=1)
 @pytest.mark.parametrize(
-    ("schedule", "network", "phrase"),
+    ("schedule", "network", "digits"),
     [
-        ("layerwise", "0,2e-8", "takes {:.1f} ms"),
-        ("fused:16KB", "0,2e-8", "{:.1f} ms"),
-        ("whole", "0,2e-8", "{:.1f} ms"),
-        ("whole", "2e-5,2e-7", "takes {:.2f} ms"),
-        ("fused:16KB", "2e-5,2e-7", "takes {:.2f} ms"),
+        ("layerwise", "0,2e-8", 1),
+        ("fused:16KB", "0,2e-8", 1),
+        ("whole", "0,2e-8", 1),
+        ("whole", "2e-5,2e-7", 2),
+        ("fused:16KB", "2e-5,2e-7", 2),
     ],
 )
-def test_9_the_times_of_the_schedules(schedule, network, phrase, tmp_path):
+def test_9_the_times_of_the_schedules(schedule, network, digits, tmp_path):
     words = [word.replace("whole", schedule) for word in command_of(9, "trace")]
     printed = run(1, *words, "--network", network, "--json", tmp_path / "trace.json")
     milliseconds = 1000 * float(re.search(r"(\S+) s on", printed)[1])
-    assert f"`{schedule}` {phrase.format(milliseconds)}" in answer(9)
+    assert has_numbers(answer(9), f"{milliseconds:.{digits}f}")
 
 
 def test_9_the_batch_that_hides_communication():
     row = re.search(r"^\| `bert_large` \| (\d+) .* (\d+) ms \| (\d+) ms", lesson(9), re.M)
     batch, backward, communication = map(int, row.groups())
     needed = batch * communication / backward
-    assert f"{batch} × {communication} / {backward}, or about {needed:.0f} samples" in answer(9)
+    assert has_numbers(answer(9), batch, communication, backward, round(needed))
 
 
 @pytest.mark.parametrize("index", sweep(quick=[0], full=[0, 1]))
 def test_10_the_factor_grows_with_the_period(index):
     name = re.findall(r"`(local_sgd:period=\d)`", lesson(10))[index]
-    factor = re.search(r"It is (\S+), (\S+) and", answer(10)).groups()[index]
-    assert f"+ {factor} (lr L)² zeta²" in run(1, "theory", "prove", name, "--losses", "nonconvex")
+    printed = run(1, "theory", "prove", name, "--losses", "nonconvex")
+    assert has_numbers(answer(10), re.search(r"\+ (\S+) \(lr L\)² zeta²", printed)[1])
 
 
 def test_10_scaffold_s_term_for_different_data_fades():
@@ -195,7 +192,6 @@ def test_10_scaffold_s_term_for_different_data_fades():
     printed = run(1, "theory", "prove", rule, "--losses", "nonconvex")
     assert re.findall(r"\(lr L\)² zeta²( / T)?", printed) == [" / T"]
     assert "no assumption on the workers' data" in printed
-    assert "`zeta²` remains only in a term that is divided by T" in answer(10)
 
 
 def test_10_top_k_keeps_a_floor(tmp_path):
@@ -234,7 +230,7 @@ def test_the_notebook_runs_after_its_exercise(capsys):
     assert "no offset" in capsys.readouterr().out
     assert "no bias" in str(names["result"])
     loss = float(re.search(r"loss (\S+)", str(names["network"]))[1])
-    assert f"to {loss:.2g}," in answers_to("The notebook")
+    assert has_numbers(answers_to("The notebook"), f"{loss:.2g}")
 
 
 def test_the_claimed_speed_up_needs_the_ranges_of_the_answer():

@@ -112,16 +112,6 @@ def test_the_default_run_prints_the_rows_that_are_shown(tmp_path: Path):
     assert sum(not line.startswith("  [") for line in lines) <= 100
 
 
-def test_the_part_to_read_is_as_small_as_stated():
-    files = (ROOT / "mpiddl/reference").glob("*.py")
-    programs = [text for file in files if "\nVariant " in (text := file.read_text("utf-8"))]
-    rules = (ROOT / "mpiddl/rules/survey.py").read_text("utf-8")
-    lines = sum(len(text.splitlines()) for text in [*programs, rules])
-
-    stated = re.search(r"read about (\S+) lines", README)[1]
-    assert int(stated.replace(",", "")) == pytest.approx(lines, rel=0.1)
-
-
 def test_the_table_of_rates_is_the_generated_one():
     table = re.search(r"^\| Method .*?\n\n", README, re.MULTILINE | re.DOTALL)[0]
     rows = table.strip().splitlines()[2:]

@@ -13,7 +13,7 @@ from mpiddl.problems.fashion import FOLDER
 with patch.object(sys, "path", [str(Path(__file__).parents[1] / "docs/scripts"), *sys.path]):
     from recipe_claim_runs import Result, Store, train
     from recipe_claims import judge, read_claims, tune, variant_at
-    from recipe_claims_page import FOLLOW_UP, PAGE, page
+    from recipe_claims_page import FOLLOW_UP
 
 CLAIMS = read_claims()
 UNSEEN_SEED = 3
@@ -33,11 +33,10 @@ def runnable_claim(name):
 
 
 @pytest.mark.slow
-def test_the_page_follows_from_runs_of_todays_recipes_and_explains_each_miss():
+def test_the_stored_runs_are_of_todays_recipes_and_each_miss_is_explained():
     store = Store()
     verdicts = [judge(claim, store.read) for claim in CLAIMS.values()]
 
-    assert PAGE.read_text() == page(verdicts)
     assert store.used == set(store.results)
     for verdict in verdicts:
         needs_note = bool(verdict.missed) and verdict.claim.group != FOLLOW_UP

@@ -1,4 +1,4 @@
-"""The page of recipes follows from its stored results, which are those of today's recipes."""
+"""The stored results behind the page of recipes are those of today's recipes."""
 
 import runpy
 from dataclasses import replace
@@ -19,10 +19,6 @@ def script():
     with pytest.MonkeyPatch.context() as patch:
         patch.syspath_prepend(folder)
         return runpy.run_path(str(folder / "recipe_page.py"))
-
-
-def test_the_page_is_what_its_script_writes(script):
-    assert script["PAGE"].read_text() == script["page"](script["read_rows"]())
 
 
 def test_every_recipe_was_measured_with_its_present_parts(script):

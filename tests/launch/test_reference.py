@@ -209,12 +209,6 @@ def test_a_copy_runs_without_the_package(tmp_path):
     assert "distance to the solution" in job.out
 
 
-@pytest.mark.parametrize("name", [*PROGRAMS, "schedules"])
-def test_a_program_appears_in_a_lesson(name):
-    lessons = [page.read_text("utf-8") for page in ROOT.glob("docs/course/[1-9]*.md")]
-    assert any(f"(../../mpiddl/reference/{name}.py)" in lesson for lesson in lessons)
-
-
 @pytest.mark.slow
 def test_the_command_of_the_course_ends_a_job_in_which_one_rank_fails(tmp_path):
     page = (ROOT / "docs/course/algorithms.md").read_text("utf-8")

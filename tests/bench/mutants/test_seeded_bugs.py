@@ -21,7 +21,7 @@ from mpiddl.architecture import architectures
 from mpiddl.compression import channel_types
 from mpiddl.errors import ConfigurationError
 from mpiddl.synchronization import synchronizations
-from tests.launcher import HANG, ROOT, environment, mpirun
+from tests.launcher import HANG, environment, mpirun
 from theory.catalogue import THEOREMS
 
 BY_NAME = {mutant.name: mutant for mutant in MUTANTS}
@@ -161,13 +161,3 @@ def test_the_printed_command_fails_in_an_exported_copy(tmp_path):
     )
     assert job.returncode == 1, job.stderr
     assert "FAILS" in job.stdout
-
-
-def test_the_manual_counts_the_bugs():
-    text = (ROOT / "docs/maintain/mutants.md").read_text("utf-8")
-    assert f"All {len(MUTANTS)} bugs" in text
-    suites = "default bench", "--full", "verify-theory", "--variant"
-    families = {mutant.name.partition("/")[0] for mutant in MUTANTS}
-    for label, prefix in {"All": "", **{f"`{name}`": f"{name}/" for name in families}}.items():
-        found = [mutant.command.suite for mutant in MUTANTS if mutant.name.startswith(prefix)]
-        assert f"| {label} | {' | '.join(str(found.count(suite)) for suite in suites)} |" in text

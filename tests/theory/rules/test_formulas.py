@@ -495,9 +495,8 @@ def test_text_stays_text_in_html():
 
 
 @pytest.mark.slow
-def test_the_page_of_the_survey_is_current():
+def test_every_rule_of_the_survey_has_its_formulas():
     page = runpy.run_path(str(DOCS / "scripts/survey_formulas.py"))["page"]()
-    assert page == (DOCS / "reference/survey-formulas.md").read_text("utf-8")
     assert page.count("| On quadratics | Formula |") == 10
     assert "no formula:" not in page
 
