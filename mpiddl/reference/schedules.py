@@ -10,6 +10,7 @@ Source   Shi et al., "A quantitative survey of communication optimizations in di
 Variant  bsp / allreduce / identity / whole
 """
 
+import signal
 from argparse import ArgumentParser
 from concurrent.futures import Future, ThreadPoolExecutor
 from time import perf_counter, sleep
@@ -124,4 +125,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # so that Ctrl-C ends a rank that waits in MPI
     main()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import signal
 import sys
 
 import pytest
@@ -13,7 +14,7 @@ import mpiddl
 from tests.code_blocks import commands
 from tests.launch import reference_driver
 from tests.launch.reference_driver import BAD_OPTIONS, CASES, FOLDER, PROGRAMS
-from tests.launcher import ROOT, launch
+from tests.launcher import ROOT, interrupt, launch
 
 MINIMUM_RANKS = {"sync_server": 2, "ssp_server": 2, "dpsgd": 3, "stale_gossip": 3, "choco_sgd": 3}
 README = (ROOT / "README.md").read_text("utf-8")
@@ -112,6 +113,7 @@ def test_the_programs_take_any_array_and_can_be_called_again():
 
 
 STALLED_SENDER = """
+import signal
 import sys
 from pathlib import Path
 import numpy as np
@@ -139,6 +141,7 @@ def test_asynchronous_gossip_does_not_wait_for_the_rest_of_a_long_message(tmp_pa
 
 
 SUM_ON_A_GPU = """
+import signal
 import sys
 from unittest.mock import MagicMock
 import numpy as np
@@ -198,6 +201,33 @@ def test_a_program_is_short_and_needs_only_numpy_and_mpi4py(name):
     assert for_gpus in source
     imported = set(re.findall(r"^ *(?:from|import) (\.|\w+)", source.replace(for_gpus, ""), re.M))
     assert imported - sys.stdlib_module_names == {"numpy", "mpi4py"}
+
+
+@pytest.mark.parametrize("name", [*PROGRAMS, "schedules", "run_rules"])
+def test_ctrl_c_ends_a_program_without_waiting_for_python(name, monkeypatch):
+    """Python's own handler runs only after an MPI call has returned, which may be never."""
+    handlers = {}
+    monkeypatch.setattr(signal, "signal", handlers.__setitem__)
+    start = (FOLDER / f"{name}.py").read_text("utf-8").partition("\nif __name__")[1:]
+    in_main = []
+    names = {"__name__": "__main__", "signal": signal}
+    exec("".join(start), names | {"main": lambda: in_main.append(handlers.copy())})
+    assert in_main == [{signal.SIGINT: signal.SIG_DFL}]
+
+
+@pytest.mark.slow
+def test_one_ctrl_c_ends_a_program_whose_ranks_wait_for_each_other(tmp_path):
+    setup = "import runpy, numpy.random; from mpi4py import MPI"
+    program = "runpy.run_module('mpiddl.reference.ssp_server', run_name='__main__')"
+    assert "distance to the solution" not in interrupt(3, setup, program, tmp_path).out
+
+
+@pytest.mark.parametrize("name", ["ring_allreduce", "sync_server"])
+@pytest.mark.slow
+def test_every_period_beyond_the_run_has_the_same_prediction(name):
+    predictions = "predicted_error(2, 10**20) == predicted_error(2, STEPS)"
+    job = launch(1, ["-c", f"from mpiddl.reference.{name} import *; assert {predictions}"])
+    assert job.code == 0, job.all
 
 
 @pytest.mark.slow
