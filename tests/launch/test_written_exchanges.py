@@ -147,6 +147,20 @@ HANGS = {
 }
 
 
+# DIGing, in whose first round the ranks mix equal models.
+MIXES_FIRST = """
+from mpiddl.reference.dpsgd import mix
+
+def train(comm, gradient, x, steps, lr):
+    tracker = previous = 0 * x
+    for t in range(steps):
+        current = gradient(x, t).copy()
+        tracker = mix(comm, tracker) + current - previous
+        x[:] = mix(comm, x) - lr * tracker
+        previous = current
+"""
+
+
 def exercise(number):
     """Return a lesson's skeleton, its solution, and the grader's arguments after the file."""
     (path,) = ROOT.glob(f"docs/course/{number}-*.md")
@@ -199,6 +213,7 @@ def results(tmp_path_factory):
         TOP_K, "    residual = np.z", "    comm.Bcast(x); residual = np.z"
     )
     programs["initial model"] = source, arguments
+    programs["mixes first"] = MIXES_FIRST, ["bsp / tracking:ring"]
     return grade(4, programs, tmp_path_factory.mktemp("exchanges"))
 
 
@@ -246,6 +261,13 @@ def test_right_models_with_too_much_traffic_fail(results, case):
     assert (code, "SENDS MORE" in output) == (1, True), output
     assert ("bytes in a round" in output) == (WASTE[case][-1] == "bytes")
     assert WASTE[case][-1] in output
+
+
+def test_a_program_that_mixes_before_it_steps_is_not_said_to_train_alone(results):
+    output, code = results["mixes first"]
+    assert code == 1
+    assert "first difference" in output
+    assert "no rank's" not in output
 
 
 def test_what_is_sent_once_is_free(results):
