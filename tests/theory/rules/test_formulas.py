@@ -484,6 +484,15 @@ def test_every_formula_is_available_as_latex():
     )
 
 
+@pytest.mark.parametrize(
+    ("name", "latex"), [("β", r"\beta"), ("Γ", r"\Gamma"), ("β_2", "beta"), ("шаг", "0448")]
+)
+def test_the_name_of_an_option_reaches_latex_in_ascii(name, latex):
+    printed = Formulas(rate=sp.Symbol(name)).latex["rate"]
+    assert printed.isascii()
+    assert latex in printed
+
+
 def test_any_name_of_an_option_survives_json():
     rate = lr * sp.Symbol("\u03b2\u0302") * sp.Symbol("gamma")
     assert sp.sympify(Formulas(rate=rate).as_json()["formulas"]["rate"]) == rate

@@ -1,5 +1,6 @@
 """Factored formulas with natural signs, as plain text, MathML, LaTeX and input for `sympify`."""
 
+import unicodedata
 from collections.abc import Callable
 from dataclasses import dataclass
 from html import escape
@@ -139,7 +140,16 @@ def _place_in_product(factor: sp.Expr) -> tuple[bool, bool, bool, bool, str]:
     return not factor.is_Number, base != lr, not base.is_Atom, base in (sigma, zeta), str(base)
 
 
+def spelled(character: str) -> str:
+    """Return a Greek letter's name, or else the code point of a character that pdfLaTeX lacks."""
+    match unicodedata.name(character, "").replace("LAMDA", "LAMBDA").split():
+        case ["GREEK", size, "LETTER", name]:
+            return name.lower() if size == "SMALL" else name.title()
+    return f"(U+{ord(character):04X})"
+
+
 def _latex_name(name: str) -> str:
+    name = "".join(letter if letter.isascii() else spelled(letter) for letter in name)
     if name in greek_unicode:
         return str(sp.latex(sp.Symbol(name)))
     return name if len(name) == 1 else rf"\mathrm{{{name}}}".replace("_", r"\_")

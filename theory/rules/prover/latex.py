@@ -1,10 +1,10 @@
 """A whole theorem as LaTeX. Its conditions are the printed sentences, so none can be missing."""
 
 import re
-import unicodedata
 from collections.abc import Sequence
 from textwrap import wrap
 
+from theory.rules.formulas.printing import spelled
 from theory.rules.prover.result import ANY_MU, RuleProof
 
 WIDTH = 70  # characters that fit a line of an article; LaTeX breaks no line within a formula
@@ -57,7 +57,7 @@ def latex_statement(
 
 
 def _paragraph(sentence: str) -> str:
-    sentence = NOT_IN_FONT.sub(lambda match: _spelled(match[0]), sentence)
+    sentence = NOT_IN_FONT.sub(lambda match: spelled(match[0]), sentence)
     unbroken = IN_FORMULA.sub(lambda match: match[0].replace(" ", "\N{NO-BREAK SPACE}"), sentence)
     lines = []
     for line in wrap(unbroken, WIDTH, break_on_hyphens=False):
@@ -72,14 +72,6 @@ def _symbol(text: str) -> str:
     if text in WORDS | SIGNS:
         return (WORDS | SIGNS)[text]
     return f"{{}}^{{{text[1:]}}}" if text.startswith("^") else _with_powers_of_ten(text.strip())
-
-
-def _spelled(character: str) -> str:
-    """Return a Greek letter's name, as the letter may be a symbol here, or else the code point."""
-    match unicodedata.name(character, "").replace("LAMDA", "LAMBDA").split():
-        case ["GREEK", size, "LETTER", name]:
-            return name.lower() if size == "SMALL" else name.title()
-    return f"(U+{ord(character):04X})"
 
 
 def _with_powers_of_ten(term: str) -> str:
