@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from bench.html.markup import Markup, element, intro, join
-from bench.html.pictures import RC_PARAMS, embed, placeholder
+from bench.html.pictures import embed, placeholder, plot_style
 from bench.html.tables import badge, data_table, scrollable
 from bench.output import fastest
 from bench.output.numbers import DASH
@@ -41,9 +41,7 @@ def section(records: Sequence[SpeedupRecord], with_plots: bool) -> Markup:
     parts = [*map(intro, records[0].setting.splitlines()), scrollable(table, "table of speed-ups")]
     parts += [element("p", text) for text in (fastest.legend(records), *fastest.failures(records))]
     if with_plots:
-        from matplotlib import rc_context
-
-        with rc_context(RC_PARAMS):
+        with plot_style():
             parts.append(embed(draw(records, colour=placeholder), CAPTION))
 
     variants = (element("li", f"{cell.method}, {cell.cluster}: {cell.variant}") for cell in records)

@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 from bench.html import bounds_picture, rates_picture
 from bench.html.markup import Markup, element, intro, join
-from bench.html.pictures import RC_PARAMS, embed, placeholder
+from bench.html.pictures import embed, placeholder, plot_style
 from bench.html.tables import badge, data_table, scrollable
 from bench.output import rates
 from bench.output.schema import EXPONENTIAL, ExponentRecord, by_method
@@ -61,9 +61,7 @@ def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
 
 
 def _picture(draw: Draw, records: Sequence[ExponentRecord], alt: str) -> Markup:
-    from matplotlib import rc_context
-
-    with rc_context(RC_PARAMS):
+    with plot_style():
         return embed(draw(records, placeholder), alt)
 
 

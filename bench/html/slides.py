@@ -13,7 +13,7 @@ from bench.harness.families import FAMILIES, method_and_variant
 from bench.html import bounds_picture
 from bench.html.curves import PALETTE, MeanCurve, gap_name, mean_curves, positive_values
 from bench.html.markup import STYLE
-from bench.html.pictures import RC_PARAMS
+from bench.html.pictures import RC_PARAMS, plot_style
 from bench.html.results import ResultFolder
 from bench.output.files import BOUNDS_PICTURE, CURVES_PICTURE, PICTURE_CREATOR
 from mpiddl.inputs.errors import escaped
@@ -37,10 +37,8 @@ def light_colour(name: str) -> str:
 
 def pictures(results: ResultFolder) -> dict[str, str]:
     """Return the SVG documents by file name, for those that the results have the data of."""
-    from matplotlib import rc_context
-
     # The viewer draws the text, so it does not matter which letters Matplotlib's font lacks.
-    with rc_context(SETTINGS), warnings.catch_warnings(action="ignore", category=UserWarning):
+    with plot_style(SETTINGS), warnings.catch_warnings(action="ignore", category=UserWarning):
         return {name: _svg(figure) for name, figure in _figures(results)}
 
 

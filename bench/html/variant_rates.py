@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator, Sequence
+from functools import partial
 
 import numpy as np
 
@@ -55,7 +56,8 @@ def picture(records: Sequence[VariantRates]) -> str:
 
     # Many programs other than browsers know no CSS variables, so put in those of the light theme.
     theme = dict(re.findall(r"--(\w+): ([^;]+);", STYLE[: STYLE.index("}")].replace('"', "'")))
-    return re.sub(r"var\(--(\w+)\)", lambda match: theme.get(match[1], match[0]), document)
+    fill_in = partial(re.sub, r"var\(--(\w+)\)", lambda match: theme.get(match[1], match[0]))
+    return re.sub(r"<style>[^<]*|<[^>]*>", lambda markup: fill_in(markup[0]), document)  # not text
 
 
 def sections(records: Sequence[VariantRates], with_plots: bool) -> list[tuple[str, str, Markup]]:

@@ -13,6 +13,7 @@ import numpy as np
 from bench.html.pictures import can_draw
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
+from mpiddl.inputs.errors import escaped
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -63,7 +64,7 @@ def draw(
         raise ConfigurationError("plots need Matplotlib: pip install matplotlib")
     from matplotlib.figure import Figure
 
-    labels = [*curves, "target"]
+    labels = [*map(escaped, curves), "target"]
     label_width = LETTER_WIDTH * (max(map(len, labels)) + HANDLE_LETTERS)
     width = max(PANEL_WIDTH * len(units), label_width)
     columns = min(len(labels), int(width / label_width))

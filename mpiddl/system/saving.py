@@ -30,9 +30,9 @@ def why_unwritable(path: Path, *, follow_link: bool = False) -> str | None:
 
 
 def save_text(path: Path, text: str, *, follow_link: bool = False) -> None:
-    """Write `text` in UTF-8, as `atomic_write` does."""
+    """Write `text` in UTF-8, as `atomic_write` does. A file name's invalid bytes are escaped."""
     with atomic_write(path, follow_link=follow_link) as file:
-        file.write(text.encode("utf-8"))
+        file.write(text.encode("utf-8", "backslashreplace"))
 
 
 @contextmanager

@@ -27,6 +27,7 @@ from bench.cluster.namespaces import in_namespaces, unsupported_reason
 from bench.commands.peers import text_script
 from bench.commands.peers.text_script import CEILING, HOOKS, Job
 from bench.commands.speed.measure import Measurement, summarize
+from bench.html.pictures import plot_style
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.saving import atomic_write, save_text
@@ -190,7 +191,8 @@ def time_on_text(picture: Path, part: str = "text") -> list[Measurement]:
     output = output_in_namespaces(__name__, part)
     save_text(picture.with_suffix(".runs.json"), output.decode(), follow_link=True)
     seeds = [[Result(*fields) for fields in runs] for runs in json.loads(output)]
-    draw(seeds[0], picture)
+    with plot_style({}):
+        draw(seeds[0], picture)
     return [*rows(seeds)]
 
 

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from bench.commands.sweep.tables import metric_label, rows_by_setting
-from bench.html.pictures import can_draw, set_ticks
+from bench.html.pictures import can_draw, plot_style, set_ticks
 from bench.output.schema import TEST_ACCURACY, SweepRecord, SweepRow
 from mpiddl.arrays import Array
+from mpiddl.inputs.errors import escaped
 from mpiddl.system.saving import atomic_write
 
 if TYPE_CHECKING:
@@ -156,7 +157,8 @@ def _figure(summary: SweepRecord, panels: Sequence[Panel]) -> Figure:
     from matplotlib.lines import Line2D
 
     labels = {
-        row.name: row.name if row.step_size else f"{row.name} (untuned)" for row in summary.rows
+        row.name: escaped(row.name) + ("" if row.step_size else " (untuned)")
+        for row in summary.rows
     }
     markers = cycle(MARKERS)
     styles: Styles = {
@@ -179,7 +181,7 @@ def _figure(summary: SweepRecord, panels: Sequence[Panel]) -> Figure:
     for axes, (title, rows) in zip(grid, groups.items(), strict=True):
         for ax, panel in zip(axes, panels, strict=True):
             panel(ax, title, rows, styles)
-            ax.set_title(fill(ax.get_title(), TITLE_LETTERS))
+            ax.set_title(fill(escaped(ax.get_title()), TITLE_LETTERS))
             ax.minorticks_off()
             ax.grid(alpha=0.3)
     return figure
@@ -189,7 +191,6 @@ def save(folder: Path, summary: SweepRecord) -> list[str]:
     """Write the figures as PNG and PDF, and return their file names; none without Matplotlib."""
     if not can_draw():
         return []
-    from matplotlib import rc_context
 
     counts = sorted({row.workers for row in summary.rows})
     figures: dict[str, list[Panel]] = {
@@ -201,7 +202,7 @@ def save(folder: Path, summary: SweepRecord) -> list[str]:
     }
 
     written = []
-    with rc_context(MATPLOTLIB_SETTINGS):
+    with plot_style(MATPLOTLIB_SETTINGS):
         for name, panels in figures.items():
             figure = _figure(summary, panels)
             for suffix in ("png", "pdf"):

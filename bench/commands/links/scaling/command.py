@@ -142,14 +142,14 @@ class Output:
         """Print the answer and draw the figure; return whether all final models are correct."""
         from bench.commands.links.scaling.answer import answer
         from bench.commands.links.scaling.figure import speedup_figure
-        from bench.html.pictures import can_draw
+        from bench.html.pictures import can_draw, plot_style
 
         self._save(finished=True)
         self._print("", *answer(self.cells), "")
 
         if can_draw():
             picture = self.path.with_name(f"{self.path.stem}-speed-up.png")
-            with atomic_write(picture) as file:
+            with plot_style({}), atomic_write(picture) as file:
                 speedup_figure(self.cells).savefig(file, format="png")
             self._print(f"written to {self.path} and {picture}")
         else:

@@ -12,6 +12,7 @@ from bench.commands.run.rates.packed_problem import DRIFT, NOISE, Block
 from bench.commands.run.variant_rates.problem import ENTRIES
 from bench.commands.run.variant_rates.runs import Outcome, Trial, library_run, run_trial
 from bench.harness.variants import AUTO_TOPK, VariantSpec
+from bench.options import MAX_STEPS
 from bench.output.schema import ADDED, LEADING, NONCONVEX
 from bench.output.variant_rates import Point, ProvedPowers, VariantRates
 from mpiddl.architecture.allreduce import group_size
@@ -89,9 +90,12 @@ def _require_measurable(spec: VariantSpec, steps: int) -> None:
 
     least_steps = spec.parsed.sync.period << DOUBLINGS
     if steps < least_steps:
+        remedy = f"--steps {least_steps} or more"
+        if least_steps > MAX_STEPS:
+            remedy = f"--steps {MAX_STEPS} and a period of at most {MAX_STEPS >> DOUBLINGS}"
         raise ConfigurationError(
             f"the least T is 1/{1 << DOUBLINGS} of the {steps} steps, which is less than a round "
-            f"of {spec.short_text}: use --steps {least_steps} or more"
+            f"of {spec.short_text}: use {remedy}"
         )
 
 

@@ -199,6 +199,7 @@ def test_groups_on_a_ring_drift_as_workers_do():
         ("diloco", "no recipe that brings one"),
         ("ssp:1 / allreduce / ef+topk:free", "use a number"),
         ("local:8 / allreduce", "--steps 128"),
+        ("local:1000000 / allreduce", "period of at most 62500"),
         ("bsp / allreduce:native", "only under MPI"),
         ("asp / allreduce", "quorum"),
     ],
@@ -227,6 +228,23 @@ def test_the_report_and_the_picture_keep_text_as_text(tmp_path):
     (tmp_path / "report.html").write_text("of a sweep")
     with pytest.raises(ConfigurationError, match="another command"):
         write_report(tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "shown"),
+    [("r\udce9seau", r"r\udce9seau"), ("a\x01", r"a\x01"), ("var(--blue)", "var(--blue)")],
+)
+def test_an_odd_file_name_reaches_the_picture_and_the_report(tmp_path, name, shown):
+    points = [Point(16, 0.5, 0.25), Point(32, 0.25, 0.25, power=1.0)]
+    record = VariantRates(name, 0, 4, points, points, [])
+    document = picture([record])
+    assert shown in "".join(ElementTree.fromstring(document.encode()).itertext())
+    assert "var(--ink)" not in document
+
+    write(tmp_path / "variant_rates.json", [asdict(record)])
+    page = write_report(tmp_path).read_text("utf-8")
+    assert shown in page or name in page
 
 
 @pytest.mark.slow
