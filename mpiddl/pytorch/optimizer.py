@@ -88,10 +88,9 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
         log: StrPath | None = None,
         log_every: int | None = None,
     ) -> None:
-        self.model = model
-        self.optimizer = optimizer
         exchange = OptimizerExchange(
-            self,
+            model,
+            optimizer,
             variant=variant,
             outer=outer,
             comm=comm,
@@ -115,14 +114,19 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
                 print(f"mpiddl: {notice}", file=sys.stderr, flush=True)
 
     @property
+    def model(self) -> nn.Module:
+        """The model that is trained."""
+        return self._exchange.model
+
+    @property
+    def optimizer(self) -> Optimizer:
+        """The wrapped optimizer."""
+        return self._exchange.optimizer
+
+    @property
     def steps(self) -> int:
         """The steps that this worker has taken, including those of a loaded checkpoint."""
         return self._exchange.steps
-
-    @steps.setter
-    def steps(self, steps: int) -> None:
-        if "_exchange" in vars(self):  # before that, the constructor would start from 0 anyway
-            self._exchange.steps = steps
 
     @property
     def bytes_sent(self) -> int:
@@ -131,7 +135,7 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
 
     def __getattr__(self, name: str) -> Any:
         """Share `param_groups`, `state`, `defaults` and the hooks with the wrapped optimizer."""
-        if "optimizer" not in vars(self):
+        if "_exchange" not in vars(self):
             raise AttributeError(name)
         return getattr(self.optimizer, name)
 
@@ -154,8 +158,7 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
 
     def load_state_dict(self, state_dict: dict[str, Any]) -> None:
         """Load what `state_dict` returned, on all workers; warn about what it cannot restore."""
-        if "_exchange" in vars(self):
-            self._exchange.require_own_model("load_state_dict")
+        self._exchange.require_own_model("load_state_dict")
         self.optimizer.load_state_dict(state_dict)
 
     def add_param_group(self, param_group: dict[str, Any]) -> None:
@@ -304,7 +307,7 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        self._exchange.__exit__(kind, error, trace)  # after a normal end, it calls `self.close`
+        self._exchange.__exit__(kind, error, trace)
 
     @property
     def _step_supports_amp_scaling(self) -> bool:

@@ -1,9 +1,8 @@
 """The exchange of a `DistributedOptimizer`, whose checkpoints hold its model and optimizer."""
 
-import weakref
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 import torch
 from torch import Tensor, nn
@@ -22,33 +21,28 @@ from mpiddl.pytorch.rates import initial_rates, rescale
 from mpiddl.pytorch.saving.state_dicts import STATE_KEY, STEPS_KEY
 from mpiddl.pytorch.saving.training_state import ResumeAdvice
 from mpiddl.pytorch.state import equalize_state, to_arrays, to_numpy, to_tensors
-from mpiddl.runtime.session import Interface, StrPath
+from mpiddl.runtime.session import StrPath
 from mpiddl.validation import warn_at_users_line
 
 T = TypeVar("T")
 RESUME_ADVICE = ResumeAdvice("To continue exactly, use save(folder) and load(folder)")
 
 
-class OptimizerInterface(Interface, Protocol):
-    """A `DistributedOptimizer`, whose user may replace these attributes."""
-
-    model: nn.Module
-    optimizer: torch.optim.Optimizer
-
-
 class OptimizerExchange(ModelExchange):
-    """The exchange behind `interface`; construction copies rank 0's state of the optimizer."""
+    """The exchange of a `DistributedOptimizer`; construction copies rank 0's optimizer state."""
 
     _finds_deadlocks = True
 
     def __init__(
-        self, interface: OptimizerInterface, broadcast_buffers: bool, **arguments: Any
+        self,
+        model: nn.Module,
+        optimizer: torch.optim.Optimizer,
+        broadcast_buffers: bool,
+        **arguments: Any,
     ) -> None:
-        self._interface = interface
-        optimizer = interface.optimizer
         self.optimizer = optimizer
         options = ExchangeOptions(broadcast_buffers, RESUME_ADVICE)
-        super().__init__(interface.model, options=options, **arguments)
+        super().__init__(model, options=options, **arguments)
         self._in_no_sync = False
         self._in_step = False
         flat = self.flat
@@ -84,14 +78,9 @@ class OptimizerExchange(ModelExchange):
             self.state_dicts.load_from(self.optimizer, {STATE_KEY: {"steps": self._loaded_steps}})
 
     @property
-    def _public_object(self) -> OptimizerInterface:
-        """The object that the user holds."""
-        return self._interface
-
-    @property
     def syncs(self) -> bool:
         """Whether the running backward pass is to be averaged."""
-        model_syncs = getattr(self._interface.model, "require_backward_grad_sync", True)
+        model_syncs = getattr(self.model, "require_backward_grad_sync", True)
         return bool(model_syncs) and not self._in_no_sync
 
     @property
@@ -111,9 +100,8 @@ class OptimizerExchange(ModelExchange):
 
     def step_optimizer(self, closure: Callable[[], Any] | None) -> Any:
         """Step the wrapped optimizer, and return what it returns."""
-        optimizer = self._interface.optimizer
         self._in_step = True
-        loss = optimizer.step(closure) if closure else optimizer.step()
+        loss = self.optimizer.step(closure) if closure else self.optimizer.step()
         self._in_step = False
         return loss
 
@@ -143,10 +131,6 @@ class OptimizerExchange(ModelExchange):
     def _on_gradient(self, layer: int) -> None:
         if self.checks and self.active_rounds and not self._in_no_sync:
             self.checks.on_gradient(layer)
-
-    def _break_cycles(self) -> None:
-        super()._break_cycles()
-        self._interface = weakref.proxy(self._interface)
 
     # The mean model
 
@@ -187,7 +171,7 @@ class OptimizerExchange(ModelExchange):
 
     def optimizer_state_dict(self) -> dict[str, Any]:
         """Return the optimizer's state dict with the training state, also after closing."""
-        state_dict: dict[str, Any] = self._interface.optimizer.state_dict()
+        state_dict: dict[str, Any] = self.optimizer.state_dict()
         if self._closed:  # the hook is gone
             self.state_dicts.add_to(self.optimizer, state_dict)
         return state_dict

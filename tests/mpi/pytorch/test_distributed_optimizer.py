@@ -45,6 +45,16 @@ def distributed(*arguments, **options):
     return mpiddl.pytorch.DistributedOptimizer(*arguments, **options)
 
 
+@pytest.mark.parametrize("name", ["model", "optimizer", "steps"])
+def test_what_the_exchange_holds_cannot_be_replaced(name):
+    model = nn.Linear(1, 1)
+    sgd = torch.optim.SGD(model.parameters(), lr=0.1)
+    with distributed(model, sgd) as optimizer:
+        with pytest.raises(AttributeError, match=name):
+            setattr(optimizer, name, None)
+        assert (optimizer.model, optimizer.optimizer, optimizer.steps) == (model, sgd, 0)
+
+
 def mlp():
     return nn.Sequential(nn.Linear(12, 16), nn.Tanh(), nn.Linear(16, 12))
 
