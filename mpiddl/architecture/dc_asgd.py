@@ -71,8 +71,6 @@ class DelayCompensated(ServerArchitecture):
 
 
 class _Server(AsyncServer):
-    _replies_once = True
-
     def __init__(
         self, context: ExchangeContext, shard: Shard, down: Channel, config: DelayCompensated
     ) -> None:

@@ -59,6 +59,7 @@ class DCD(GraphArchitecture):
 
 
 class _Exchange(GossipExchange):
+    _overwrites_update = False
     difference: Array | None = None  # None before the first round
 
     def vector_to_mix(self, finite: bool) -> Array:

@@ -17,7 +17,6 @@ inner optimizer are supported.
 """
 
 from dataclasses import dataclass
-from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.dcd import DCD
@@ -33,8 +32,6 @@ from mpiddl.replica import Exchange
 class ECD(DCD):
     """Send extrapolated models and mix the resulting estimates; same requirements as `DCD`."""
 
-    supports_in_place: ClassVar[bool] = True
-
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
         w = once_per_simulation(self.matrix, context.comm.size)
@@ -42,6 +39,7 @@ class ECD(DCD):
 
 
 class _Exchange(GossipExchange):
+    _overwrites_update = False
     estimate: Array | None = None  # None before the first round
 
     def vector_to_mix(self, finite: bool) -> Array:

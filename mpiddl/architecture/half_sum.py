@@ -36,7 +36,6 @@ COLLECTIVES = ("halving_doubling", "auto")
 
 def require_sum(channel: Channel, optimizers: Optimizers, collective: str) -> None:
     """Raise ConfigurationError unless `collective` can sum the messages of `channel` in 16 bits."""
-    # A subclass compares unequal, rightly: the sum would ignore its methods.
     if all(channel != parse_channel(name) for name in FORMATS):
         raise ConfigurationError(
             f"reduce=sum adds plain fp16 or bf16 numbers, without a memory or a wrapper, got "

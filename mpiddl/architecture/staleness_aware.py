@@ -45,8 +45,6 @@ class StalenessAware(ServerArchitecture):
 
 
 class _Server(AsyncServer):
-    _replies_once = True
-
     def apply_push(self, worker: int, delay: int, nbytes: int) -> None:
         self.divide(self.decode_push(worker, nbytes), max(1, delay), out=self.mean)
         clock = self.pushes // len(self.clocks)

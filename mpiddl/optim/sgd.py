@@ -24,7 +24,6 @@ def _step(xp: Any, x: Array, g: Array, scratch: Array, rate: float) -> None:
 class SGD(WeightDecayConfig):
     """Plain SGD, with optional weight decay."""
 
-    _is_plain_sgd = True  # see `is_plain_sgd`
     _remedies_by_option = WeightDecayConfig._remedies_by_option | dict.fromkeys(
         ("momentum", "beta", "nesterov"),
         "for momentum, write momentum:0.1,beta=0.9, and add nesterov=yes for Nesterov's",
@@ -38,6 +37,11 @@ class SGD(WeightDecayConfig):
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,)."""
         return self.with_weight_decay(_SGD(self, like), like)
+
+
+def is_plain_sgd(config: object) -> bool:
+    """Return whether `config` is SGD without weight decay, which can step any part of a vector."""
+    return type(config) is SGD and not config.weight_decay
 
 
 class _SGD:

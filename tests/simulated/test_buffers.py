@@ -5,7 +5,6 @@ import tracemalloc
 import numpy as np
 import pytest
 
-from mpiddl.architecture.server import AsyncServer
 from mpiddl.arrays import BLOCK_ENTRIES
 from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.core import Core, replica_for
@@ -52,12 +51,6 @@ def replies_leave_from_receive_buffers(text, in_place):
 )
 def test_a_server_has_one_buffer_for_each_worker(text, in_place):
     assert replies_leave_from_receive_buffers(text, in_place)
-
-
-def test_a_users_server_keeps_separate_buffers(monkeypatch):
-    own = type("Own", (AsyncServer,), {})
-    monkeypatch.setattr("mpiddl.architecture.parameter_server.AsyncServer", own)
-    assert not replies_leave_from_receive_buffers("asp / ps:servers=1", in_place=True)
 
 
 def test_draining_a_pipeline_takes_no_more_memory_than_its_steps():

@@ -171,9 +171,12 @@ def test_a_device_array_is_stepped_whole_with_the_same_result(text, monkeypatch)
     assert models(on_device) == models(train(text, in_place=True, gradient=0.3))
 
 
-@pytest.mark.parametrize("module", ["plugin", "mpiddl.architecture.own"])
-def test_a_users_architecture_keeps_its_gradient(module):
-    own = type("Own", (AllReduce,), {"__module__": module})()
+def test_a_users_architecture_keeps_its_gradient():
+    class Own:
+        def __getattr__(self, name):
+            return getattr(AllReduce(), name)
+
+    own = Own()
     variant = replace(Variant.parse("local:2 / allreduce"), architecture=own)
     replica = replica_for(variant, np.zeros(3), None, in_place=True)
     assert not replica.in_place
