@@ -17,7 +17,7 @@ from mpiddl.compression.identity import Identity
 from mpiddl.compression.wrappers import AdaptiveWrapper, StagedWrapper
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import C, Registry, field_name, split_arguments
-from mpiddl.variant import Variant, default_optimizers
+from mpiddl.variant import Variant, default_optimizers, refuse_implied_local_adam
 
 Recipe: TypeAlias = Callable[..., Variant]
 
@@ -87,15 +87,17 @@ def _with_overrides(name: str, recipe: Recipe) -> Recipe:
     def build(options: dict[str, Any], overrides: dict[str, Any]) -> Variant:
         call = own.bind_partial()
         call.arguments.update(options)
+        if options.get("ratio") == 1:  # as text, the compressor would refuse it
+            call.arguments["ratio"] = 1.0
         return _overridden(name, recipe(*call.args, **call.kwargs), overrides)
 
     @wraps(recipe)
     def overridable(*args: Any, **kwargs: Any) -> Variant:
         overrides = {option: kwargs.pop(option, None) for option in added}
-        if overrides.get("compressor") is None:
-            return _overridden(name, recipe(*args, **kwargs), overrides)
-
         options = own.bind(*args, **kwargs).arguments
+        if overrides.get("compressor") is None:
+            return build(options, overrides)
+
         for option in QUANTIZER_OPTIONS:
             if option in options:  # it now belongs to the new compressor
                 overrides[option] = options.pop(option)
@@ -172,4 +174,7 @@ def _with_compressor(variant: Variant, text: str) -> Variant:
     first = optimizers.inner or optimizers.outer
     if optimizers == default_optimizers(variant.sync, variant.architecture, variant.channel, first):
         optimizers = default_optimizers(variant.sync, variant.architecture, channel, first)
-    return replace(variant, channel=channel, optimizers=optimizers)
+    changed = replace(variant, channel=channel, optimizers=optimizers)
+    if optimizers != variant.optimizers:
+        refuse_implied_local_adam(changed)
+    return changed

@@ -31,7 +31,7 @@ def no_launcher(monkeypatch):
 @pytest.mark.parametrize("rank", range(3))
 def test_a_run_stays_on_the_gpu_of_its_local_rank(monkeypatch, rank):
     monkeypatch.setenv("MPI_LOCALRANKID", str(rank))
-    variant = mpiddl.Variant.parse("bsp / allreduce / ef+qsgd:4 / layerwise / adam:0.1")
+    variant = mpiddl.Variant.parse("bsp / allreduce / ef+qsgd:4 / layerwise / adam:0.1>sgd:1")
     with counted():
         job = mpiddl.Run(variant, mpiddl.problem("breast_cancer", 2, device="cuda"), 2)
         assert mpiddl.simulate(job)[0].x.device.id == rank % 2

@@ -58,7 +58,7 @@ else:
 if world.rank == 0:
     print(trained[0], hashlib.sha256(x).hexdigest())
 """
-PIPELINED = "ssp:2 / allreduce / ef+topk:0.2 / whole / adam:0.01"
+PIPELINED = "ssp:2 / allreduce / ef+topk:0.2 / whole / adam:0.01>sgd:1"
 SERVED = "bsp / ps:servers=1 / ef+qsgd:4 / whole / sgd:0.05>momentum:0.5"
 
 

@@ -249,7 +249,7 @@ def test_synchronous_server_continues_without_closed_workers_but_not_paused_ones
 
 
 STORED = [
-    "ssp:2 / allreduce:reduce=scatter / ef+sign / whole / adam:0.1",
+    "ssp:2 / allreduce:reduce=scatter / ef+sign / whole / adam:0.1>sgd:1",
     "ssp:1 / allreduce / mc+after:1*topk:0.5",
     "bsp / allreduce / efg+powersgd:1 / whole / lamb:0.1",
     "local:2 / ps:down=diff+sign / diana+qsgd:4 / whole / sgd:0.1>momentum:0.5",

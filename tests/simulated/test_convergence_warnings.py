@@ -46,15 +46,6 @@ def test_ecd_is_reported_once_its_errors_have_added_up():
     assert not warning_of("bsp / ecd:ring / qsgd:32767,bucket=512", entries=650, rounds=3000)
 
 
-def test_adam_is_reported_only_where_error_feedback_makes_it_local():
-    assert "efg+topk:0.1" in warning_of("bsp / ef+topk:0.1 / adam:0.01", 100)
-    assert "efg+sign" in warning_of("bsp / ps / ef+sign / adamw:0.01", 100)
-    assert not warning_of("bsp / ef+topk:0.1 / adam:0.01", 100, workers=1)
-    assert not warning_of("bsp / efg+topk:0.1 / adam:0.01", 100)
-    assert not warning_of("local:8 / ef+topk:0.1 / adam:0.01", 100)
-    assert not warning_of("bsp / ef+topk:0.1 / momentum:0.01", 100)
-
-
 @pytest.mark.parametrize("workers", [1, 2, 5, 32])
 def test_the_named_variants_of_the_bench_are_silent(workers):
     for text in NAMED_VARIANTS.values():

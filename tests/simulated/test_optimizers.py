@@ -176,8 +176,8 @@ def test_global_clipping_rejects_a_split_model(line, message, objective):
 def test_feedback_on_gradients_leaves_adam_after_the_mean():
     from mpiddl import problem
 
-    def model(channel):
-        variant = Variant.parse(f"bsp / allreduce / {channel} / whole / adam:0.01")
+    def model(channel, optimizers="adam:0.01"):
+        variant = Variant.parse(f"bsp / allreduce / {channel} / whole / {optimizers}")
         return simulate(Run(variant, problem("breast_cancer", 3), 10))[0].x.tobytes()
 
-    assert model("efg+identity") == model("identity") != model("ef+identity")
+    assert model("efg+identity") == model("identity") != model("ef+identity", "adam:0.01>sgd:1")

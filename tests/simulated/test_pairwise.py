@@ -42,7 +42,7 @@ LINES = [
     "asp / pairwise:complete / identity / layerwise",
     "asp:period=3 / pairwise:star / identity / whole",
     "asp / pairwise:path / fp16 / layerwise",
-    "asp / pairwise:hypercube / topk:1 / whole",
+    "asp / pairwise:hypercube / topk:1.0 / whole",
 ]
 every_line = pytest.mark.parametrize("line", LINES)
 

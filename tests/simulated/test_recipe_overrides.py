@@ -35,7 +35,7 @@ from mpiddl.registry import split_arguments
     ],
 )
 def test_an_override_changes_only_its_part(typed, variant):
-    assert parse_variant(typed, warns=False) == Variant.parse(variant)
+    assert parse_variant(typed) == Variant.parse(variant)
 
 
 def test_every_recipe_takes_a_compressor_and_its_architectures_reduction():
@@ -123,7 +123,6 @@ def warning_at_start(variant):
         ("dore", "down=diff+int8"),
         ("fedavg:down=diff:scaled=no+qsgd", "down=diff+int8"),
         ("d_psgd:compressor=diff+randk:0.1", "gamma=0.05"),
-        ("adam:compressor=ef+sign", "compressor=efg+sign"),
         ("three_lc:sparsity=1.75", "sparsity=1"),
     ],
 )
@@ -132,13 +131,6 @@ def test_the_advice_at_the_start_ends_its_warning(typed, advice):
     mended = recipes.parse(following(typed, advice))
     mended.check(problem("digits", workers=4), 4)
     assert not warning_at_start(mended)
-
-
-def test_two_optimizers_are_advised_a_variant_with_one():
-    warning = warning_at_start(recipes.parse("diloco:period=1,compressor=ef+sign"))
-    advised = Variant.parse(re.search("use '(.*)'", warning)[1])
-    advised.check(problem("digits", workers=4), 4)
-    assert not warning_at_start(advised)
 
 
 def train(typed, workers, rounds, network=None, **options):

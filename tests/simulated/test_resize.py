@@ -241,7 +241,7 @@ def test_weights_other_than_one_over_n_are_kept(variant, steps, tmp_path):
 @pytest.mark.parametrize(
     "variant",
     [
-        "ssp:1 / allreduce:reduce=scatter / ef+topk:0.4 / whole / adam:0.1",
+        "ssp:1 / allreduce:reduce=scatter / ef+topk:0.4 / whole / adam:0.1>sgd:1",
         "bsp / allreduce / efg+powersgd:1",
         "bsp / allreduce / diff+accordion:0.3,messages=2,by=3*topk:0.1",
         "local:2 / ps:down=diff+sign / mc+topk:0.4",

@@ -197,12 +197,12 @@ def test_auto_takes_the_form_that_sends_less(channel, n, d):
         ("fp16", 5, "allreduce", "allreduce:reduce=scatter"),
         ("after:1*fp16", 5, "allreduce:ring", "allreduce:reduce=scatter"),
         ("threshold:1e-9", 3, "allreduce", "allreduce:reduce=scatter"),
-        ("topk:1", 2, "allreduce", "use identity"),
+        ("topk:1.0", 2, "allreduce", "use identity"),
         ("fp16", 3, "allreduce", None),
         ("threshold:1e9", 3, "allreduce", None),
         ("fp16", 5, "allreduce:reduce=gather", None),
         ("fp16", 5, "allreduce:reduce=auto", None),
-        ("topk:1", 1, "allreduce", None),
+        ("topk:1.0", 1, "allreduce", None),
     ],
 )
 def test_one_warning_if_compression_sends_more(channel, n, architecture, remedy):

@@ -20,7 +20,7 @@ from tests.simulated.bare_core import open_core
 both_forms = pytest.mark.parametrize("form", ["gather", "scatter"])
 
 
-def moved(updates, form, channel="topk:1", outer="adaptive:1", after_round=lambda core: None):
+def moved(updates, form, channel="topk:1.0", outer="adaptive:1", after_round=lambda core: None):
     """Return what the rounds of `updates` (rounds, n, b) subtract from the common model."""
     _, workers, size = updates.shape
     text = f"bsp / allreduce:reduce={form} / {channel} / whole / sgd:1>{outer}"
@@ -44,7 +44,7 @@ def normal(*shape):
 
 @pytest.mark.slow
 @both_forms
-@pytest.mark.parametrize("channel", ["topk:1", "each*topk:1"])  # by index, and dense
+@pytest.mark.parametrize("channel", ["topk:1.0", "each*topk:1.0"])  # by index, and dense
 @pytest.mark.parametrize("scale", [1, 1e-30, 1e15])
 @pytest.mark.parametrize(
     ("values", "step"),
@@ -78,7 +78,7 @@ def test_the_step_is_refused_where_it_cannot_be_computed(text, message):
 
 
 @pytest.mark.parametrize("inner", ["sign", "onebit", "int8"])
-@pytest.mark.parametrize("ratio", [0.06, 0.6, 1])  # Elias-Fano coding, a bitmap, all entries
+@pytest.mark.parametrize("ratio", [0.06, 0.6, 1.0])  # Elias-Fano coding, a bitmap, all entries
 @pytest.mark.parametrize("count", [0, 1, 7])
 def test_zeros_stay_zero(inner, ratio, count):
     v, out = np.zeros((2, 500))

@@ -1,15 +1,15 @@
-"""A rule is warned if it reads a vector that `+=` has left behind."""
+"""A rule is refused if it reads a vector that `+=` has left behind."""
 
 import linecache
 import re
-import warnings
+from contextlib import suppress
 from itertools import islice
 from types import ModuleType
 
 import numpy as np
 import pytest
 
-from mpiddl import rules
+from mpiddl import ConfigurationError, rules
 from mpiddl.rules.runtime.execution import UserRule, run_directly
 from mpiddl.rules.runtime.names import SHIPPED, Graphs, function_of
 from mpiddl.rules.runtime.worker import Workload
@@ -27,10 +27,12 @@ def final_models(function, rounds=4):
 
 
 def reported_lines(function, rounds=4):
-    with warnings.catch_warnings(record=True, action="always", category=UserWarning) as caught:
+    try:
         final_models(function, rounds)
-    places = [re.match(r"(.*), line (\d+) may have lost", str(one.message)) for one in caught]
-    return [linecache.getline(place[1], int(place[2])).strip() for place in places]
+    except ConfigurationError as error:
+        file, line = re.match(r"(.*), line (\d+) may have lost", str(error)).groups()
+        return [linecache.getline(file, int(line)).strip()]
+    return []
 
 
 def lost_in_a_list(worker, state, lr):
@@ -291,7 +293,7 @@ def counter(worker, state, lr):
         (stored_in_a_growing_table, "m += worker.grad(state.x)"),
     ],
 )
-def test_the_line_is_named_once(rule, line):
+def test_the_error_names_the_line(rule, line):
     assert reported_lines(rule) == [line]
 
 
@@ -318,13 +320,13 @@ def test_the_line_is_named_once(rule, line):
         lost_before(np.ones_like),
     ],
 )
-def test_a_correct_rule_gets_no_warning(rule):
+def test_a_correct_rule_runs(rule):
     assert reported_lines(rule) == []
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SHIPPED)
-def test_a_shipped_rule_gets_no_warning(name):
+def test_a_shipped_rule_runs(name):
     assert reported_lines(function_of(name)) == []
 
 
@@ -340,6 +342,14 @@ def test_no_spelling_of_a_correct_rule_gets_a_warning(tmp_path):
 
 def test_one_round_shows_a_vector_that_is_left_in_the_state():
     assert reported_lines(lost_in_the_state, rounds=1) == ["m += worker.grad(state.x)"]
+
+
+def test_a_rule_cannot_catch_the_error():
+    def careless(worker, state, lr):
+        with suppress(Exception):
+            lost_in_a_loop(worker, state, lr)
+
+    assert reported_lines(careless) == ["gradient /= np.linalg.norm(gradient)"]
 
 
 def test_both_pieces_of_advice_do_what_they_say():

@@ -23,7 +23,7 @@ def model(spec, clocks=60):
 @pytest.mark.parametrize("sync", ["bsp", "local:3"])
 def test_lossless_compressor_gives_momentum_sgd(sync):
     """The problem has an L2 term: weight decay enters before the momentum."""
-    corrected = model(f"{sync} / allreduce / mc:0.8+topk:1 / whole / sgd:0.1")
+    corrected = model(f"{sync} / allreduce / mc:0.8+topk:1.0 / whole / sgd:0.1")
     usual = model(f"{sync} / allreduce / identity / whole / sgd:0.1>momentum:1,beta=0.8")
     assert np.allclose(corrected, usual, rtol=0, atol=1e-13 * np.abs(usual).max())
     plain = model(f"{sync} / allreduce / identity / whole / sgd:0.1")

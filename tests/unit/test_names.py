@@ -36,13 +36,11 @@ def test_every_recipe_has_one_name_everywhere():
 
 
 @pytest.mark.parametrize("text", [*INCOMPLETE, "Power-SGD", "gtopk:0.05"])
-def test_a_component_that_lacks_a_part_of_its_recipe_warns_once_with_what_to_type(text):
-    with pytest.warns(UserWarning, match="lacks the") as caught:
-        assert variant_of(text) == mpiddl.Variant.parse(text)
-    (warning,) = caught
-    assert warning.filename == __file__
+def test_a_component_that_lacks_a_part_of_its_recipe_is_refused_with_both_meanings(text):
+    with pytest.raises(mpiddl.ConfigurationError, match="lacks the") as caught:
+        variant_of(text)
 
-    _, whole, part = re.findall("'(.*?)'", str(warning.message))
+    _, whole, part = re.findall("'(.*?)'", str(caught.value))
     assert variant_of(whole) == recipes.parse(text.partition(":")[0])
     assert variant_of(part) == mpiddl.Variant.parse(text)
 

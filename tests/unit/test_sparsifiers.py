@@ -78,7 +78,9 @@ def test_gaussiank_selects_about_k_entries_of_gaussian_input():
     assert 50 < np.count_nonzero(roundtrip("gaussiank:0.01", normal**3)[0]) < 800
 
 
-@pytest.mark.parametrize("text", ["sampled:1", "gaussiank:1", "threshold", "optimal:1", "randk:1"])
+@pytest.mark.parametrize(
+    "text", ["sampled:1.0", "gaussiank:1.0", "threshold", "optimal:1.0", "randk:1.0"]
+)
 def test_keeping_all_entries_is_lossless(text):
     v = np.random.default_rng(0).standard_normal(50)
     assert np.array_equal(roundtrip(text, v)[0], v)
@@ -103,7 +105,7 @@ def test_threelc_run_length_encodes_zeros(zeros, code):
 def test_binary_sends_the_sign_with_less_error():
     assert roundtrip("binary:0.4", [3, 1, -2.5, -2.4, 0])[0].tolist() == [0, 0, -2.45, -2.45, 0]
     assert roundtrip("binary:0.4", [9, 1, -2.5, -2.4, 0])[0].tolist() == [5, 5, 0, 0, 0]
-    assert roundtrip("binary:1", [1, 0, -3, 0, 0])[0].tolist() == [0, 0, -3, 0, 0]
+    assert roundtrip("binary:1.0", [1, 0, -3, 0, 0])[0].tolist() == [0, 0, -3, 0, 0]
     assert roundtrip("binary:0.6", [3, -2, -2, -2, 0])[0].tolist() == [0, -2, -2, -2, 0]
 
 

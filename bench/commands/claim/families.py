@@ -84,7 +84,8 @@ class HardCase:
         """Return the run at a point."""
         gap = point.get(p, 1)
         variant = self.subject.variant.format(
-            **{x.name: f"{value:.17g}" for x, value in point.items()},
+            **{x.name: f"{value:.17g}" for x, value in point.items() if x != delta},
+            delta=float(point.get(delta, 1)),  # a ratio needs its decimal point
             share=1 / point.get(q, 1),
             mixing=gap * consensus_step(gap, point.get(delta, 1)),
         )

@@ -51,7 +51,6 @@ class StateUsage:
     missed_places: set[Place] = field(default_factory=set)  # in code without EXPLICIT_TESTS
     read_as_zero: set[str] = field(default_factory=set)
     written: set[str] = field(default_factory=set)
-    lost_lines: dict[tuple[str, int], bool] = field(default_factory=dict)  # see `lost_updates`
     new_zeros: list[tuple[object, Place]] | None = None  # a list until a round has been watched
     large_arrays: PrivateArrays = field(default_factory=PrivateArrays)
 

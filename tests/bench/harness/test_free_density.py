@@ -22,11 +22,11 @@ def test_the_density_is_the_largest_that_computation_hides(n, seconds):
     compressor = found.parsed.channel.compressor
     most = hidden_density(seconds, n=n, b=4000, w=8, latency=NETWORK.alpha, byte_time=NETWORK.beta)
     assert compressor.count(4000) <= 4000 * most < min(4000, 1.01 * compressor.count(4000))
-    assert found.text == LINE.replace("free", f"{compressor.ratio:g}")
+    assert found.text == LINE.replace("free", str(compressor.ratio))
 
 
 def test_a_slow_gradient_gives_density_1_and_duplicates_are_merged():
-    asked = [parse_spec(LINE), parse_spec(LINE.replace("free", "1")), parse_spec("bsp")]
+    asked = [parse_spec(LINE), parse_spec(LINE.replace("free", "1.0")), parse_spec("bsp")]
     assert resolve_auto_density(asked, isotropic_quadratic(4, 0), 1.0, NETWORK) == tuple(asked[1:])
 
 

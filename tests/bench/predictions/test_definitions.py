@@ -14,7 +14,7 @@ from theory.communication.compressors.definitions import DEFINITIONS
 
 SPARSIFIERS = "topk randk bernoulli optimal sampled gaussiank binary gtopk oktopk scalecom"
 OPTIONS = [
-    *(f"{name}:{r}" for name in (*SPARSIFIERS.split(), "countsketch") for r in (0.07, 0.5, 1)),
+    *(f"{name}:{r}" for name in (*SPARSIFIERS.split(), "countsketch") for r in (0.07, 0.5, 1.0)),
     *(f"{name}:{s}" for name in ("elias", "dithering", "sketchml", "int8") for s in (1, 127)),
     *(f"{name}:1" for name in ("factors", "atomo", "gradiveq", "adacomp", "variance", "clip")),
     *("terngrad:scale=shared", "qsgd:2,bucket=512", "bernoulli:0.2,mask=shared", "threelc:1.9"),

@@ -60,7 +60,7 @@ def test_the_compressor_of_a_reply_is_checked_too(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "text", ["signs", "ef+scalecom:0.1", "qsgd:1", "qsgd:64", "randk:1", "topk:1"]
+    "text", ["signs", "ef+scalecom:0.1", "qsgd:1", "qsgd:64", "randk:1.0", "topk:1.0"]
 )
 def test_right_formulas_pass(text):
     assert status(text) is Status.PASSED

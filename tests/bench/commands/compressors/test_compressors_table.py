@@ -161,8 +161,8 @@ def test_an_extra_byte_in_a_periodic_refresh_is_detected(text, monkeypatch):
         ("identity", {"summed": 4000}),
         ("randk:0.1,mask=shared", {"summed": 400}),
         ("countsketch:0.01", {"summed": (3 * 4 * 10 + 10) * 4}),  # sketches, then ten entries
-        ("gtopk:1", {"merged": 4000 + 125}),  # one bit per entry encodes the positions
-        ("scalecom:1", {"told": 125, "summed": 4000}),
+        ("gtopk:1.0", {"merged": 4000 + 125}),  # one bit per entry encodes the positions
+        ("scalecom:1.0", {"told": 125, "summed": 4000}),
     ],
 )
 def test_linear_compressors_are_counted_per_collective(text, ways):

@@ -128,16 +128,31 @@ def looks_ahead(worker, state, lr):
     state.x -= lr * worker.grad(y)
 
 
+def loses_momentum_on_one_rank(worker, state, lr):
+    if worker.rank == worker.n - 1:
+        loses_momentum(worker, state, lr)
+    state.x = worker.mean(state.x)
+
+
+@pytest.mark.filterwarnings("ignore:.*has not moved")
 @pytest.mark.parametrize(
-    ("rule", "steps"),
-    [(loses_momentum, 1), (loses_its_step, 8), (misplaces_its_step, 8), (looks_ahead, 8)],
+    "rule", [loses_momentum, loses_its_step, misplaces_its_step, loses_momentum_on_one_rank]
 )
-def test_a_lost_update_is_named_during_training(rule, steps):
+def test_a_lost_update_is_refused_on_all_ranks(rule):
     model = Network()
-    with RuleOptimizer(model, rule, LR) as optimizer:
-        optimizer.load_state_dict(optimizer.state_dict())
-        with warns_once("test_loops.py, line", only_if=rule is not looks_ahead):
-            take_steps(model, optimizer, steps)
+
+    def train():
+        with RuleOptimizer(model, rule, LR) as optimizer:
+            optimizer.load_state_dict(optimizer.state_dict())
+            take_steps(model, optimizer, 8)
+
+    with pytest.raises(ConfigurationError, match="test_loops.py, line"):
+        train()
+
+
+def test_a_look_ahead_is_no_lost_update():
+    with warnings.catch_warnings(action="error"):
+        trained(looks_ahead, 8)
 
 
 @pytest.mark.parametrize(
