@@ -26,13 +26,12 @@ from mpiddl.optim import optimizers
 from mpiddl.optim.options import BaseOptimizerConfig
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED
 from mpiddl.problems.base import BaseProblem
-from mpiddl.runtime.param_writes import MAX_WHOLE_ENTRIES
 from mpiddl.schedule import schedules
 from mpiddl.synchronization import synchronizations
 
 # Entries of a layer. The model is below all thresholds, or each of its layers is above one.
 SHORT = 8
-MEDIUM = max(MIN_BLOCKWISE_ENTRIES, MAX_WHOLE_ENTRIES) + 8
+MEDIUM = MIN_BLOCKWISE_ENTRIES + 8
 LONG = BLOCK_ENTRIES + 8
 ROUNDS = 3
 

@@ -69,6 +69,8 @@ def _install_handlers() -> None:
 def _abort_after_exception() -> None:
     error = None if hasattr(sys, "ps1") else getattr(sys, "last_value", None)
     for session in open_sessions:
+        if error is not None and (advice := session._advice(error)):  # outside a `with` block
+            sys.stderr.write(f"mpiddl: {advice}\n")
         if error is None and isinstance(session._driver.error, SystemExit):
             error = session._driver.error
     if error is not None:

@@ -52,16 +52,6 @@ def test_stopping_while_the_others_are_in_an_allreduce(comm, tmp_path, call):
     assert f"rank 0 in {call}() after 0 steps" in message
 
 
-@pytest.mark.parametrize(("call", "steps"), [("step", 3), ("save", 0)])
-def test_a_pipeline_with_assigned_weights_waits_for_an_idle_rank(comm, tmp_path, call, steps):
-    trainer = mpiddl.Trainer(np.ones(8), "ssp:1,period=2 / allreduce", comm)
-    trainer.params[...] = 2
-    save = partial(trainer.save, tmp_path)
-    overrun = save if call == "save" else partial(take_steps, trainer, 9)
-    message = error_of_rank_0(comm, trainer, lambda: comm.rank or overrun())
-    assert f"rank 0 in {call}() after {steps} steps" in message
-
-
 @pytest.mark.parametrize("variant", ["bsp", "ssp:1 / ps"])
 def test_steps_of_different_trainers(comm, variant):
     first, second = (mpiddl.Trainer(np.ones(8), variant, comm) for _ in range(2))

@@ -202,13 +202,6 @@ def test_training_continues_after_failed_checkpoints(comm, folder, monkeypatch):
         trainer.step(np.ones(3))
 
 
-def test_parameters_that_servers_own_are_read_only_after_the_first_step(comm):
-    with mpiddl.Trainer(np.ones(3), "asp / ps") as trainer:
-        trainer.step(np.ones(3))
-        with pytest.raises(ValueError, match="read-only"):
-            trainer.params[0] = 2
-
-
 def test_unsavable_extra_state_is_refused_before_it_matters(comm, folder):
     with pytest.raises(CheckpointError, match="PosixPath"), mpiddl.Trainer(1.0, "bsp") as trainer:
         trainer.autosave(folder, extra={"path": folder})

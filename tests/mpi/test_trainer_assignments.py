@@ -1,11 +1,12 @@
 """An assignment to a `Trainer` takes effect, or says what to do instead."""
 
-import warnings
-
 import numpy as np
 import pytest
 
 import mpiddl
+from mpiddl.arrays import on_host
+from mpiddl.runtime import param_writes
+from tests.fake_device import FakeDevice
 
 pytestmark = [pytest.mark.mpi, pytest.mark.enough(2)]
 
@@ -20,12 +21,102 @@ def test_params_change_in_place_and_cannot_be_replaced(comm, text):
     np.testing.assert_allclose(trainer.params, 0.4)
 
 
-def test_setting_the_step_size_warns_except_in_a_subclass(comm):
-    with mpiddl.Trainer(np.ones(3), "bsp / sgd:0.1@step:1000", comm) as trainer:
-        with pytest.warns(UserWarning, match="sgd:0.1@step:1000"):
+def test_setting_the_step_size_is_an_error_except_in_a_subclass(comm):
+    with mpiddl.Trainer(np.ones(3), "bsp / sgd:0.1", comm) as trainer:
+        with pytest.raises(AttributeError, match="schedule"):
             trainer.lr = 0.001
-        assert trainer.lr == 0.001
+        assert not hasattr(trainer, "lr")
 
     subclass = type("Own", (mpiddl.Trainer,), {})
-    with subclass(np.ones(3), "bsp", comm) as own, warnings.catch_warnings(action="error"):
+    with subclass(np.ones(3), "bsp", comm) as own:
         own.lr = 0.001
+    assert own.lr == 0.001
+
+
+READ_ONLY = ["diloco:period=2", "asp / ps", "bsp / ef+topk:0.5", "ssp:1,period=2"]
+
+
+@pytest.mark.parametrize("text", [*READ_ONLY, "bsp / shared"])
+def test_params_and_their_views_are_read_only_from_the_constructor_until_close(comm, text):
+    with mpiddl.Trainer({"w": np.ones(4)}, text, comm) as trainer:
+        view = trainer.params["w"][1:]
+        for _ in range(2):
+            for array in trainer.params["w"], view:
+                with pytest.raises(ValueError, match="read-only"):
+                    array[0] = 7
+            trainer.step({"w": np.zeros(4)})
+        del view, array  # of shared memory
+    trainer.params["w"] *= 2
+    assert trainer.params["w"].tolist() == [2] * 4
+
+
+def said(error):
+    return " ".join([str(error), *getattr(error, "__notes__", ())])
+
+
+def test_the_error_says_to_pass_the_weights_to_the_constructor(comm):
+    with (
+        pytest.raises(ValueError, match="read-only") as caught,
+        mpiddl.Trainer(np.ones(4), "diloco", comm) as trainer,
+    ):
+        trainer.params[...] = 7
+    assert "constructor" in said(caught.value)
+
+
+@pytest.mark.parametrize(("text", "message"), [("diloco", "another cause"), ("bsp", "read-only")])
+def test_other_errors_get_no_such_advice(comm, text, message):
+    with pytest.raises(ValueError, match=message) as caught, mpiddl.Trainer(np.ones(4), text, comm):
+        raise ValueError(message)
+    assert said(caught.value) == message
+
+
+def write_on_device(comm, text, steps, next_call):
+    start = FakeDevice().array(np.ones(9000))  # longer than a row of the checksum
+    with mpiddl.Trainer(start, text, comm) as trainer:
+        for _ in range(steps):
+            trainer.step(start)
+        mpiddl.allreduce(0.0, comm)  # so that no rank learns of the error in an earlier step
+        trainer.params[1234] = 7
+        next_call(trainer)
+
+
+@pytest.mark.parametrize("steps", [0, 3])
+@pytest.mark.parametrize("call", ["step", "save", "close"])
+@pytest.mark.parametrize("text", READ_ONLY[:2])
+def test_on_a_device_the_next_call_raises_the_same_error(comm, tmp_path, text, call, steps):
+    calls = {
+        "step": lambda trainer: trainer.step(0 * trainer.params),
+        "save": lambda trainer: trainer.save(tmp_path),
+        "close": lambda trainer: None,
+    }
+    with pytest.raises((ValueError, mpiddl.PeerFailed), match=r"read-only.*constructor") as caught:
+        write_on_device(comm, text, steps, calls[call])
+    assert any(comm.allgather(isinstance(caught.value, ValueError)))
+    assert not list(tmp_path.iterdir())
+
+
+def test_on_a_device_a_write_passes_without_the_checksum(comm, monkeypatch):
+    monkeypatch.setattr(param_writes, "checksum", lambda array: 0)
+    write_on_device(comm, "diloco:period=2", 3, lambda trainer: trainer.step(0 * trainer.params))
+
+
+@pytest.mark.parametrize("text", [*READ_ONLY, "asp / pairwise:complete"])
+def test_on_a_device_the_librarys_own_changes_are_no_writes(comm, tmp_path, text):
+    folder = comm.allgather(tmp_path)[0]
+    gradient = FakeDevice().array(np.arange(4) + comm.rank)
+    with mpiddl.Trainer(0 * gradient, text, comm) as trainer:
+        trainer.save(folder)
+        for _ in range(3):
+            trainer.step(gradient)
+            with trainer.mean_model():
+                pass
+        trainer.load(folder)
+    assert on_host(trainer.params).tolist() == [0] * 4
+
+
+def test_on_a_device_a_write_that_keeps_its_effect_is_allowed(comm):
+    zeros = FakeDevice().array(np.zeros(4))
+    with mpiddl.Trainer(zeros, "local:2 / allreduce", comm) as trainer:
+        trainer.params[...] = 7
+        trainer.step(zeros)
+    assert on_host(trainer.params).tolist() == [7] * 4
