@@ -49,6 +49,7 @@ DERIVED_KEYS = ("factor", "every")
 # Entries that the training loop's state gained, and the values that stand for their absence.
 ADDED_TO_LOOPS = {"log": None}
 ADDED_UNDER_PYTORCH = {"learning rates": (), "writes": None, "guard": None}
+ADDED_TO_GUARDS = {"drops": (False,)}
 
 
 def hashed_name(cls: type) -> str | None:
@@ -100,7 +101,8 @@ def _without_derived_values(node: Any) -> Any:
 def upgrade_loop_state(state: dict[str, Any], loop: Any) -> dict[str, Any]:
     """Return the decoded `state` of the training `loop` with all of today's entries."""
     if "parameters" in state:
-        return ADDED_TO_LOOPS | ADDED_UNDER_PYTORCH | state
+        state = ADDED_TO_LOOPS | ADDED_UNDER_PYTORCH | state
+        return state | {"guard": state["guard"] and ADDED_TO_GUARDS | state["guard"]}
     if "records" in state and "journal" not in state["records"]:
         return state | {"records": _move_to_journal(state["records"], loop.recorder.journal)}
     return ADDED_TO_LOOPS | state

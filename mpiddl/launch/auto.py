@@ -218,9 +218,9 @@ class AutoState:
 
     def load_state_dict(self, saved: dict[str, Any]) -> None:
         """Continue the choice of `saved`, whose rung the model is on."""
-        self.steps = saved.get("steps", 0)
+        self.steps = saved["steps"]
         self.is_final = saved["final"]
-        self.has_stepped_down = saved.get("stepped down", False)
+        self.has_stepped_down = saved["stepped down"]
         self.local_steps |= self.rung in ladder.SPARSE
         if self.is_final:  # Accelerate loads every new optimizer's own state dict
             note = "; this rung takes local steps" if self.rung in ladder.SPARSE else ""
@@ -228,7 +228,7 @@ class AutoState:
 
     def keep_step_down(self, saved: dict[str, Any]) -> None:
         """Choose again, but not the rung that `saved`, of other workers, had to leave."""
-        self.has_stepped_down = saved.get("stepped down", False)
+        self.has_stepped_down = saved["stepped down"]
 
     def step_down(self, cause: str, workers: MPI.Intracomm) -> None:
         """Make `FALLBACK` the final choice, for a `cause` that a repeated run finds again."""

@@ -8,6 +8,7 @@ from torch.optim import Optimizer
 from mpiddl.launch.forms import stored_form
 from mpiddl.launch.messages import notify
 from mpiddl.launch.session import LOAD, DDPSession, DeferredLoad
+from mpiddl.pytorch.saving.migrate import upgrade_choice
 from mpiddl.pytorch.saving.state_dicts import STATE_KEY
 from mpiddl.system.launcher import rank
 
@@ -48,10 +49,12 @@ def load_into(session: DDPSession, optimizer: Optimizer, state_dict: dict[str, A
         session.deferred_load = DeferredLoad(optimizer, state_dict)
         return
 
-    if saved and session.auto and saved["workers"] == session.auto.workers:
-        session.auto.load_state_dict(saved)
-    elif saved and session.auto:
-        session.auto.keep_step_down(saved)
+    if saved and session.auto:
+        choice = upgrade_choice(saved)
+        if choice["workers"] == session.auto.workers:
+            session.auto.load_state_dict(choice)
+        else:
+            session.auto.keep_step_down(choice)
 
     session.exchange.state_dicts.load_from(optimizer, state_dict)
 

@@ -225,5 +225,5 @@ class CompressionGuard:
         """Restore what `state_dict` returned, on all workers."""
         self._spikes.history = NormHistory(**deepcopy(state["norms"]))
         self.undelivered.load_state_dict(state["share"])
-        self._drops = list(state.get("drops", [False]))
+        self._drops = list(state["drops"])
         self.last_mean.end_step()  # the memory of that mean has been replaced

@@ -28,6 +28,7 @@ from mpiddl.pytorch.rule_optimizer.rule_model import (
     overwrite,
 )
 from mpiddl.pytorch.rule_optimizer.rule_state import load_worker, save_worker
+from mpiddl.pytorch.saving.migrate import upgrade_rule_state
 from mpiddl.pytorch.versions import with_version_note
 from mpiddl.rules.runtime.arrays import Vector
 from mpiddl.rules.runtime.execution import UNEQUAL_SHARDS
@@ -296,7 +297,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         worker = self._loaded_worker(state_dict)
 
         super().load_state_dict({key: state_dict[key] for key in ("state", "param_groups")})
-        saved = state_dict["rule"]
+        saved = upgrade_rule_state(state_dict["rule"])
         session.worker.close()
         session.worker = worker
         session.rounds = saved["round"]
@@ -310,7 +311,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         self._model.show(worker.state.x)
         for buffer, values in zip(self._model.buffers(), saved["buffers"], strict=True):
             overwrite(buffer, values)
-        self._warnings.after_load(saved.get("frozen", []))
+        self._warnings.after_load(saved["frozen"])
 
     def add_param_group(self, param_group: dict[str, Any]) -> None:
         """Raise ConfigurationError, since a rule has one vector and one step size."""

@@ -19,7 +19,6 @@ from torch.optim import Optimizer
 
 from mpiddl.arrays import on_host
 from mpiddl.checkpoint.collective import run_on_all_ranks
-from mpiddl.checkpoint.migrate import upgrade_core, upgrade_settings
 from mpiddl.checkpoint.settings import settings_of
 from mpiddl.checkpoint.state import UNSAVED, Decoder, Encoder
 from mpiddl.checkpoint.stored_arrays import HostArray
@@ -33,6 +32,7 @@ from mpiddl.pytorch.flat import FlatParameters, tensor_checksum
 from mpiddl.pytorch.gradients.compression_guard import CompressionGuard
 from mpiddl.pytorch.local_steps.loads import Loads
 from mpiddl.pytorch.local_steps.rounds import Rounds, barrier, exact_mean
+from mpiddl.pytorch.saving.migrate import upgrade_training_state
 from mpiddl.pytorch.saving.statefulness import channel_has_state, optimizer_has_state
 from mpiddl.pytorch.saving.stored_layouts import StoredLayouts
 from mpiddl.pytorch.state import equalize_state
@@ -154,9 +154,10 @@ class TrainingState:
         is_initial = saved and not saved["steps"] and not steps
         if is_initial or (self.stateless and not _sent_updates(saved)):  # nothing to restore
             return
-        self.pending_load = saved
         if saved:
+            saved = upgrade_training_state(saved, self.settings, self.core.variant)
             self.loaded_optimizers.append(optimizer)
+        self.pending_load = saved
         self._warn(saved or {"steps": 0})
 
     def drop_outdated_gradients(self) -> None:
@@ -174,8 +175,8 @@ class TrainingState:
 
     def _usable_parts(self, saved: dict[str, Any]) -> list[str]:
         """Return the parts of `saved` that fit this rank, in the order of decoding."""
+        stored = json.loads(saved.get("settings", "{}"))
         ours = self.settings
-        stored = upgrade_settings(json.loads(saved.get("settings", "{}")), ours, self.core.variant)
         if self.layouts and stored.get("variant") == ours["variant"]:
             ours = ours | self.layouts.settings_like(stored)
         differing = {name for name, value in ours.items() if stored.get(name) != value}
@@ -280,11 +281,9 @@ class TrainingState:
             decoder.decode(tree[SYNCED_X], core.replica.synced_x)
 
         if "core" in parts:
-            stored = json.loads(saved["settings"])
             if self.layouts:
-                self.layouts.adopt(stored)
-            node = upgrade_core(tree["core"], stored, self.settings)
-            core.resume(decoder.decode(node, core.state()))
+                self.layouts.adopt(json.loads(saved["settings"]))
+            core.resume(decoder.decode(tree["core"], core.state()))
             core.local_step += self.steps_behind
             if self.guard and GUARD in parts:
                 self.guard.load_state_dict(tree[GUARD])

@@ -1,0 +1,41 @@
+"""Bring the state dicts of earlier releases to today's layout, once, as they are loaded.
+
+Each function returns a new dict, since the loaded one is the script's. A layout is known by its
+keys. A model that was pickled whole names a hook; see rule_optimizer/__init__.py.
+"""
+
+import json
+from typing import Any
+
+from mpiddl.checkpoint.migrate import ADDED_TO_GUARDS, upgrade_core, upgrade_settings
+from mpiddl.variant import Variant
+
+# Entries that were added, and the values that stand for their absence.
+ADDED_TO_CHOICES = {"steps": 0, "stepped down": False}
+ADDED_TO_RULE_STATES = {"frozen": ()}
+
+
+def upgrade_training_state(
+    saved: dict[str, Any], ours: dict[str, Any], variant: Variant
+) -> dict[str, Any]:
+    """Return a rank's `saved` state for a job that has the settings `ours` and runs `variant`."""
+    if "settings" not in saved:  # only a count of steps
+        return saved
+    stored = json.loads(saved["settings"])
+    settings = upgrade_settings(stored, ours, variant)
+    tree = json.loads(saved["tree"])
+    if "core" in tree:
+        tree["core"] = upgrade_core(tree["core"], stored, settings)
+    if "guard" in tree:
+        tree["guard"] = ADDED_TO_GUARDS | tree["guard"]
+    return saved | {"settings": json.dumps(settings), "tree": json.dumps(tree)}
+
+
+def upgrade_choice(saved: dict[str, Any]) -> dict[str, Any]:
+    """Return the `saved` choice of `launch --variant auto` with all of today's entries."""
+    return ADDED_TO_CHOICES | saved
+
+
+def upgrade_rule_state(saved: dict[str, Any]) -> dict[str, Any]:
+    """Return the `saved` state of a `RuleOptimizer` with all of today's entries."""
+    return ADDED_TO_RULE_STATES | saved
