@@ -12,6 +12,7 @@ from mpiddl.arrays import Array
 from mpiddl.checkpoint import settings
 from mpiddl.checkpoint.folder import LOOP_KEY as LOOP_KEY
 from mpiddl.checkpoint.folder import MODEL_FILE, CheckpointFolder, DamagedCheckpoint
+from mpiddl.checkpoint.known import KnownCheckpoints
 from mpiddl.checkpoint.lock import lock
 from mpiddl.checkpoint.state import Encoder
 from mpiddl.comm import Communicator
@@ -91,14 +92,15 @@ def save(
     core: Core,
     loop: TrainingLoop,
     path: str,
-    keep: int = 1,
-    reused: bool = False,
-    model_rank: int = 0,
+    known: KnownCheckpoints,
+    keep: int | None,
+    automatic: bool,
+    model_rank: int,
 ) -> Task[None]:
     """Write a checkpoint to the folder `path`; collective, with no message in flight.
 
-    The newest `keep` checkpoints stay. `reused` is whether this job has used the folder before.
-    `model_rank` writes the file that `load_model` reads.
+    The newest `keep` checkpoints stay, by default as many as there are. An `automatic` save
+    replaces only a `known` checkpoint. `model_rank` writes the file that `load_model` reads.
     """
     comm = core.comm.uncounted()
     folder = CheckpointFolder(path)
@@ -106,7 +108,9 @@ def save(
 
     def begin() -> int:
         lock(path)
-        return folder.begin(reused)
+        if automatic:
+            known.require_replaceable(path)
+        return folder.begin(reused=path in known.folders)
 
     serial, *_ = yield from run_on_all_ranks(comm, lambda: begin() if is_root else None)
 
@@ -129,9 +133,11 @@ def save(
         yield from run_on_all_ranks(comm, lambda: folder.discard(serial) if is_root else None)
         raise
 
+    files = {name: entry for some in written for name, entry in some.items()}
+    known.add(path, files)  # before the commit, which may fail after it has taken effect
+
     def commit() -> None:
         if is_root:
-            files = {name: entry for some in written for name, entry in some.items()}
             folder.commit(serial, settings.settings_of(core) | loop.settings(), files, keep)
 
     yield from run_on_all_ranks(comm, commit)

@@ -21,17 +21,15 @@ import shutil
 import sys
 import zipfile
 from collections.abc import Iterable
-from contextlib import ExitStack, suppress
+from contextlib import suppress
+from math import inf
 from pathlib import Path
 from typing import Any, BinaryIO
-
-import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.checkpoint.stored_arrays import write_array
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.system.symlinks import remove_link
-from mpiddl.validation import warn_at_users_line
 
 VERSION = 1
 MANIFEST = "mpiddl-checkpoint.json"
@@ -40,7 +38,7 @@ LOOP_KEY = "owner"  # of the training loop's state in a rank's file
 PREFIX = "mpiddl-state-"
 UNFINISHED = "unfinished"
 MARKER = f"mpiddl-job-{os.urandom(8).hex()}"  # the same for all trainers of this process
-REMEDY = "restore it from a copy; mpiddl.load_model(folder) reads the model alone"
+REMEDY = "restore it from a copy; mpiddl.load_model(folder, mean=False) reads one worker's model"
 
 
 class DamagedCheckpoint(CheckpointError):
@@ -116,8 +114,12 @@ class CheckpointFolder:
         with open(directory / name, "rb") as written:
             return {name: _size_and_hash(written)}
 
-    def commit(self, serial: int, settings: dict[str, Any], files: Any, keep: int = 1) -> None:
-        """Make save number `serial` the checkpoint, then remove all but the newest `keep`."""
+    def commit(self, serial: int, settings: dict[str, Any], files: Any, keep: int | None) -> None:
+        """Make save number `serial` the checkpoint, then remove all but the newest `keep`.
+
+        By default, as many stay as the folder has now.
+        """
+        keep = keep or 1 + self._count_fallbacks()
         if keep > 1:
             with suppress(DamagedCheckpoint):
                 previous = self.manifest()
@@ -134,6 +136,12 @@ class CheckpointFolder:
         kept = [serial, *earlier][:keep]
         for other in set(self.serials()) - set(kept):
             self.discard(other)
+
+    def _count_fallbacks(self) -> int:
+        newest = inf
+        with suppress(CheckpointError):  # an interrupted save may have marked it as a fallback
+            newest = self.manifest()["serial"]
+        return len(self.fallbacks(newest))
 
     def discard(self, serial: int) -> None:
         """Remove the state directory `serial`; if it is unfinished, it stays so until the end."""
@@ -234,95 +242,9 @@ def has_checkpoint(folder: str | os.PathLike[str]) -> bool:
     return _visible(store.path / MANIFEST) or bool(store.completed())
 
 
-def load_model(folder: str | os.PathLike[str], *, mean: bool = False) -> dict[str, Array]:
-    """Return the model in a checkpoint, as NumPy arrays by name.
-
-    This needs no MPI, and works while a job saves.
-
-    >>> with mpiddl.Trainer({"weight": np.ones(2)}, "local:4") as trainer:
-    ...     trainer.save("run2")
-    >>> mpiddl.load_model("run2", mean=True)
-    {'weight': array([1., 1.])}
-
-    Parameters
-    ----------
-    mean : bool
-        Whether to average the models of the workers that were still training, which needs their
-        files. Otherwise the result is the furthest worker's model, with a warning if the others
-        are found to differ; that needs only the model file.
-
-    Raises
-    ------
-    CheckpointError
-        If the needed files are missing or damaged, also in the earlier checkpoints that are kept.
-    """
-    store = CheckpointFolder(folder)
-
-    def candidates() -> list[dict[str, Any]]:
-        try:
-            manifest = store.manifest()
-        except CheckpointError as error:
-            if mean or not store.serials():
-                raise CheckpointError(str(error)) from None
-            return [{"serial": serial} for serial in reversed(store.serials())]
-        return [manifest, *store.fallbacks(manifest["serial"])]
-
-    tried: list[dict[str, Any]] = []
-    while (manifests := candidates()) != tried:  # else no save has replaced them meanwhile
-        tried = manifests
-        cause = ""
-        for manifest in manifests:
-            directory = store.directory(manifest["serial"])
-            try:
-                model = _read_model(directory, manifest.get("settings"), mean)
-            except DamagedCheckpoint as error:
-                cause = cause or str(error)
-                continue
-            if cause:
-                report_fallback(cause, directory)
-            return model
-    raise CheckpointError(f"{cause}: restore it from a copy")
-
-
-def _read_model(directory: Path, settings: dict[str, Any] | None, mean: bool) -> dict[str, Array]:
-    """Return the result of `load_model` for one state directory."""
-    from mpiddl.checkpoint.worker_models import WorkerModels  # lazy: training never needs it
-
-    path = directory / MODEL_FILE
-    try:
-        with open(path, "rb") as file, np.load(file, allow_pickle=False) as archive:
-            model = dict(archive)  # verifies the CRC of each array
-    except Exception as error:  # damage surfaces as any error of the zip and header parsers
-        raise DamagedCheckpoint(f"{path} is missing or damaged ({error})") from None
-    if settings is None:
-        return model
-
-    try:
-        with ExitStack() as files:
-            workers = WorkerModels(directory, settings, LOOP_KEY, files)
-            if mean:
-                return workers.mean(model)
-            differ = workers.differ()
-    except CheckpointError:
-        raise
-    except Exception as error:
-        if not mean:
-            return model
-        raise DamagedCheckpoint(
-            f"mean=True needs each worker's file, but one in {directory} cannot be read ({error})"
-        ) from None
-
-    if differ:
-        warn_at_users_line(
-            f"the workers' models in {directory.parent} differ, and this is only one of them: "
-            "use mpiddl.load_model(folder, mean=True) for their mean"
-        )
-    return model
-
-
 def report_fallback(cause: str, directory: Path) -> None:
     """Tell the user that the earlier checkpoint in `directory` is loaded, and why."""
-    cause = cause.partition(f": {REMEDY}")[0]
+    cause = cause.partition(": restore it from a copy")[0]
     print(f"mpiddl: {cause}; loading the earlier {directory}", file=sys.stderr, flush=True)
 
 

@@ -19,6 +19,7 @@ from mpiddl.checkpoint.folder import (
     report_fallback,
     verify,
 )
+from mpiddl.checkpoint.known import KnownCheckpoints
 from mpiddl.checkpoint.settings import require_settings, saved_architecture, settings_of
 from mpiddl.checkpoint.state import Decoder, snapshot
 from mpiddl.checkpoint.stored_arrays import FLAT_MODEL, ArchivedArray, read_tree
@@ -27,7 +28,7 @@ from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
 
 
-def load(core: Core, loop: TrainingLoop, path: str) -> Task[None]:
+def load(core: Core, loop: TrainingLoop, path: str, known: KnownCheckpoints) -> Task[None]:
     """Restore the checkpoint in the folder `path`; collective, with no message in flight.
 
     If it is damaged, the kept ones are tried. If another job replaces it, the new one is.
@@ -60,6 +61,7 @@ def load(core: Core, loop: TrainingLoop, path: str) -> Task[None]:
                 if cause and is_root:
                     report_fallback(cause, folder.directory(manifest["serial"]))
                 yield from checkpoint.restore()
+                known.add(path, manifests[0]["files"])  # the newest, even if it is damaged
                 return
 
 

@@ -239,7 +239,9 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
         """On a dedicated server, serve the workers and their checkpoints until all have closed."""
         self._exchange.serve()
 
-    def save(self, folder: StrPath, extra: Mapping[str, Any] | None = None, keep: int = 1) -> None:
+    def save(
+        self, folder: StrPath, extra: Mapping[str, Any] | None = None, keep: int | None = None
+    ) -> None:
         """Write all training state to the shared `folder`, replacing its checkpoint atomically.
 
         Every worker that has not closed must call this between two steps, with the same `folder`.
@@ -249,8 +251,9 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
         extra : mapping or None
             This rank's own state by name: plain data, arrays, random generators, or objects with
             `state_dict` and `load_state_dict`, such as a learning rate scheduler.
-        keep : int
-            How many of the newest checkpoints stay. `load` falls back on the earlier ones.
+        keep : int or None
+            How many of the newest checkpoints stay. `load` falls back on the earlier ones. By
+            default, the last `keep` for this folder applies, or else as many stay as it holds.
 
         Raises
         ------
@@ -265,13 +268,14 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
         folder: StrPath,
         every: int | None = None,
         extra: Mapping[str, Any] | None = None,
-        keep: int = 1,
+        keep: int | None = None,
     ) -> None:
         """Save every `every` steps, and on a termination signal; call it after each iteration.
 
         From the first call on, SIGTERM, SIGINT, SIGUSR1 and SIGUSR2 make all workers save after the
         same step, close, and raise SystemExit with code 128 + the signal's number. The first call
-        raises CheckpointError unless all ranks share `folder` and rank 0 can write to it.
+        raises CheckpointError unless all ranks share `folder` and rank 0 can write to it, or if it
+        holds a checkpoint that was neither loaded nor saved through this object.
 
         Under ASP and with backup workers, the first worker that is due asks for the save, and the
         others join after their current step. While a worker pauses, the save is put off.

@@ -26,7 +26,9 @@ from mpiddl.runtime.snapshots import Snapshots
 class Checkpoints:
     """The checkpoints of `job` on one rank, saved to `folder` every `every` rounds."""
 
-    def __init__(self, job: Run, folder: object, every: int | None, keep: int = 1) -> None:
+    def __init__(
+        self, job: Run, folder: object, every: int | None, keep: int | None = None
+    ) -> None:
         require_interval("checkpoint_every", every)
         require_keep("checkpoint_keep", keep)
         if job.replay_order is not None:

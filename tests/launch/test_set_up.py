@@ -103,7 +103,8 @@ root = sys.argv[1]
 with trainer() as t:
     t.save(f"{root}/shared")
 open(f"{root}/shared/mpiddl-job-{0:016}", "w").close()
-shutil.copytree(f"{root}/shared", f"{root}/{world.rank}/run")
+saved = shutil.ignore_patterns("mpiddl-state-*", "*.json")
+shutil.copytree(f"{root}/shared", f"{root}/{world.rank}/run", ignore=saved)
 os.chdir(f"{root}/{world.rank}")
 world.Barrier()
 def train(variant, folder):
@@ -139,12 +140,13 @@ with trainer() as t:
     t.save(sys.argv[1])
     t.autosave(sys.argv[1])
 with trainer() as t:
+    t.load(sys.argv[1])
     t.step(t.params)
     if t.rank == 0: t.autosave(sys.argv[1])
     world.Barrier()
 with trainer("asp / ps") as t:
     if t.rank == 0: world.Barrier()
-    t.autosave(sys.argv[1])
+    t.autosave(sys.argv[1] + "/other")
     if t.rank == 1: world.Barrier()
 """
     job = launch(2, ["-c", PRELUDE + program, str(tmp_path)])

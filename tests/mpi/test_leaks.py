@@ -73,6 +73,7 @@ def test_every_kind_of_leak_is_found(leaks):
 def test_a_closed_trainer_leaves_nothing(comm, leaks, folder, variant):
     def train():
         with mpiddl.Trainer(GRADIENT, variant, comm, log=folder / "log.csv") as trainer:
+            trainer.save(folder / "checkpoint")  # replaces that of the last call
             trainer.step(GRADIENT)
             trainer.autosave(folder / "checkpoint", every=1)
 

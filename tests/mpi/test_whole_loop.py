@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import time
-import warnings
 from contextlib import contextmanager
 from copy import deepcopy
 
@@ -87,20 +86,17 @@ def test_the_first_reduction_of_objects_does_not_stop_the_server(comm, wraps):
     ("variant", "differ"),
     [("local:4 / ps:servers=1", True), ("bsp / gossip:ring,gamma=0.5", True), ("bsp / ps", False)],
 )
-def test_loading_warns_only_of_one_model_among_different_ones(comm, folder, variant, differ):
+def test_the_loaded_model_is_the_mean_unless_one_is_asked_for(comm, folder, variant, differ):
     with mpiddl.Trainer(np.ones((2, 3), np.float32), variant, comm) as trainer:
         if trainer.is_worker:
             trainer.step(trainer.params * (1 + comm.rank))
         models = comm.allgather(trainer.params)[: trainer.workers]
         trainer.save(folder)  # so the server does not count as closed
 
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
-        mean = mpiddl.load_model(folder, mean=True)["params"]
-        assert not caught
-        np.testing.assert_array_equal(mpiddl.load_model(folder)["params"], models[0])
-    has_warned = any("mean=True" in str(one.message) for one in caught)
-    assert has_warned == (differ and len(models) > 1)
+    mean = mpiddl.load_model(folder)["params"]
+    np.testing.assert_array_equal(mpiddl.load_model(folder, mean=True)["params"], mean)
+    np.testing.assert_array_equal(mpiddl.load_model(folder, mean=False)["params"], models[0])
+    assert np.array_equal(mean, models[0]) != (differ and len(models) > 1)
     np.testing.assert_allclose(mean, np.mean(models, axis=0), rtol=1e-6)
     assert mean.dtype == np.float32
 
@@ -121,6 +117,20 @@ def test_the_mean_omits_closed_workers_and_needs_intact_files(comm, folder):
     with pytest.raises(mpiddl.CheckpointError, match="needs each worker's file"):
         mpiddl.load_model(folder, mean=True)
     assert mpiddl.load_model(folder)["params"][0] == 0.25
+
+
+@pytest.mark.parametrize("lost", ["mpiddl-checkpoint.json", "mpiddl-state-1/rank-1.npz"])
+def test_damage_does_not_pass_one_workers_model_for_the_mean(comm, folder, lost):
+    with mpiddl.Trainer(np.ones(4), "local:4 / allreduce / sgd:0.5", comm) as trainer:
+        trainer.step(trainer.params * (1 + comm.rank))
+        trainer.save(folder)
+    if comm.rank:
+        return
+
+    (folder / lost).unlink()
+    with pytest.raises(mpiddl.CheckpointError, match="mean=False"):
+        mpiddl.load_model(folder)
+    assert mpiddl.load_model(folder, mean=False)["params"][0] == 0.5
 
 
 def test_the_parameters_are_writable_once_training_has_ended(comm):

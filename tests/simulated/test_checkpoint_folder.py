@@ -76,7 +76,7 @@ def test_a_lost_manifest_falls_back_but_a_newer_format_does_not(tmp_path):
     assert steps_after(["load", 5, "save", "load"], tmp_path) == 6
 
 
-@pytest.mark.parametrize("keep", [0, 1.5, True, None])
+@pytest.mark.parametrize("keep", [0, 1.5, True])
 def test_keep_must_be_a_positive_integer(keep, tmp_path):
     with pytest.raises(ConfigurationError, match="checkpoint_keep must be a positive integer"):
         Checkpoints(job_of("bsp"), tmp_path, 1, keep)

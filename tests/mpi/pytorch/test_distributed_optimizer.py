@@ -337,7 +337,8 @@ def test_resume_is_bitwise_identical(comm, folder, build, variant, outer, dtype)
             train(model, opt, 7 - opt.steps, scheduler)
             if mode == "save":
                 opt.save(folder, {"scheduler": scheduler})
-                alone = {k: torch.from_numpy(v) for k, v in mpiddl.load_model(folder).items()}
+                saved = mpiddl.load_model(folder, mean=False)
+                alone = {k: torch.from_numpy(v) for k, v in saved.items()}
                 copy = deepcopy(model)
                 copy.load_state_dict(alone)
                 assert comm.rank or distance(copy, model) == 0

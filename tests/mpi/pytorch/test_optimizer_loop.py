@@ -39,12 +39,11 @@ def test_the_loaded_mean_is_that_of_the_state_dicts(comm, tmp_path):
         expected = mpiddl.allreduce(floats, comm)
         optimizer.save(folder)
 
-    mean = mpiddl.load_model(folder, mean=True)
+    mean = mpiddl.load_model(folder)
     assert list(mean) == list(expected)
     for name, tensor in expected.items():
         np.testing.assert_allclose(mean[name], tensor.numpy(), atol=1e-6)
-    with pytest.warns(UserWarning, match="mean=True"):
-        assert not np.allclose(mpiddl.load_model(folder)["2.weight"], mean["2.weight"])
+    assert not np.allclose(mpiddl.load_model(folder, mean=False)["2.weight"], mean["2.weight"])
 
 
 @pytest.mark.parametrize(
