@@ -24,6 +24,7 @@ from theory.questions.constants import InputError
 from theory.questions.logs.alternatives import Reading
 from theory.questions.logs.names import COSTS, QUANTITIES
 from theory.questions.logs.reader import Log
+from theory.questions.logs.steps import UNKNOWN_EPOCH_ADVICE
 from theory.questions.quantities import Curve, curve
 from theory.questions.smoothing import SmoothedCurve, smooth
 from theory.questions.symptoms import find_bad_values, find_blowup, find_freeze, find_overflow
@@ -109,7 +110,8 @@ def _compare(run: Log, base: Log, slowdown: float) -> tuple[Finding, BaselineCos
 
     # Judge by the steps, and convert them to the other costs that both logs have.
     ours, theirs = costs.curves = tuple(smooth(loss.t - origin, loss.runs) for loss in losses)
-    pair = _CurvePair(ours, theirs, losses)
+    factors = run.step_factors[0] / base.step_factors[1], run.step_factors[1] / base.step_factors[0]
+    pair = _CurvePair(ours, theirs, losses, factors)
     finding = _judge(costs, pair)
     for name in COSTS:
         if costs.ratios and name in run.costs and name in base.costs:
@@ -130,9 +132,19 @@ def _compare(run: Log, base: Log, slowdown: float) -> tuple[Finding, BaselineCos
 
 
 class _CurvePair:
-    """A run and its baseline; `seed_scale` is 1 for single runs and shrinks with more seeds."""
+    """A run and its baseline; `seed_scale` is 1 for single runs and shrinks with more seeds.
 
-    def __init__(self, run: SmoothedCurve, base: SmoothedCurve, losses: list[Curve]) -> None:
+    `factors` bound the true ratio of their steps over the counted one; see `Log.step_factors`.
+    """
+
+    def __init__(
+        self,
+        run: SmoothedCurve,
+        base: SmoothedCurve,
+        losses: list[Curve],
+        factors: tuple[float, float],
+    ) -> None:
+        self.factors = factors
         self.run = run
         self.base = base
         self.has_single_seed = min(len(loss.runs) for loss in losses) == 1
@@ -185,7 +197,8 @@ class _CurvePair:
 
         # The interval also covers the factor by which the steps of seeds differ.
         spread = STEP_SPREAD**self.seed_scale
-        return Estimate(value, min(low, value / spread), max(high, value * spread))
+        low, high = min(low, value / spread), max(high, value * spread)
+        return Estimate(value, low * self.factors[0], high * self.factors[1])
 
     def reaches_target_by(self, steps: float) -> bool:
         """Whether the run is at the target, or nearly so and at a pace to be there by `steps`."""
@@ -211,7 +224,7 @@ def _judge(costs: BaselineCosts, pair: _CurvePair) -> Finding:
     level = pair.lowest_resolved_loss()
     ratio = pair.ratio(level)
     at_target = pair.ratio(pair.target)
-    max_steps = limit * pair.base.steps_to(pair.target)
+    max_steps = limit * pair.base.steps_to(pair.target) / pair.factors[1]
     in_time = pair.reaches_target_by(max_steps)
 
     # Compare at the resolved level, except in three cases in which the target says more.
@@ -235,6 +248,8 @@ def _judge(costs: BaselineCosts, pair: _CurvePair) -> Finding:
         return Finding(Verdict.FAILS, reason)
     if ratio.high <= limit and not in_time and max_steps > pair.run.t[-1]:
         return Finding(Verdict.UNDECIDED, reason, f"continue it to {max_steps:,.0f} {units}")
+    if ratio.low / pair.factors[0] > limit or ratio.high / pair.factors[1] <= limit < ratio.high:
+        return Finding(Verdict.UNDECIDED, reason, UNKNOWN_EPOCH_ADVICE)
     if ratio.high > limit or not in_time:
         seeds = "one seed" if pair.has_single_seed else "these seeds"
         reason += f"; {seeds} cannot decide whether it costs over {limit:g} times the {units}"
@@ -260,7 +275,7 @@ def _add_cost(costs: BaselineCosts, name: str, logs: tuple[Log, Log], origin: fl
 
 def _find_too_low_loss(pair: _CurvePair, run: Log, base: Log) -> Finding | None:
     """Flag a training loss that ends lower at the same step sizes, as it does on less data."""
-    if run.held_out or any("lr" not in log.columns or log.has_unsure_lr for log in (run, base)):
+    if run.held_out or any("lr" not in log.columns for log in (run, base)):
         return None
     ours, theirs = (curve("lr", log.columns["lr"], None) for log in (run, base))
     difference = abs(np.interp(theirs.t, ours.t, ours.mean) - theirs.mean).mean()

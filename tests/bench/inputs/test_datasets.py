@@ -169,9 +169,9 @@ def test_a_wide_libsvm_file_is_refused_with_its_whole_width(read):
 
 
 def test_a_large_array_is_refused_from_its_header(tmp_path):
-    header = {"descr": "<f8", "fortran_order": False, "shape": (10**9, 1000)}
     with zipfile.ZipFile(tmp_path / "a.npz", "w") as archive:
-        for name in ("X.npy", "y.npy"):
+        for name, shape in ("X.npy", (10**9, 1000)), ("y.npy", (10**9,)):
+            header = {"descr": "<f8", "fortran_order": False, "shape": shape}
             with archive.open(name, "w") as file:
                 np.lib.format.write_array_header_1_0(file, header)
     with pytest.raises(ConfigurationError, match="1,000,000,000 rows exceed"):

@@ -69,11 +69,11 @@ def test_fields_are_chosen_by_place_or_as_advised(tmp_path, line, step, loss, fr
 @pytest.mark.slow
 @pytest.mark.parametrize("frame", [(), (BANNER, CLOSING), ("Training", "Done")])
 @pytest.mark.parametrize("line", WITHOUT_STEP)
-def test_rows_are_counted_without_a_step(tmp_path, line, frame):
+def test_rows_are_steps_only_if_the_user_says_so(tmp_path, line, frame):
     paths = write(tmp_path, line, *frame)
     (columns,) = advised(paths)
-    log = read_log(paths, columns)
-    assert (points(log), log.unit) == ([COUNTED], "row")
+    with pytest.raises(InputError, match="--steps-per-count N"):
+        read_log(paths, columns)
     assert points(read_log(paths, columns, steps_per_count=60)) == [CURVE]
 
 
@@ -91,18 +91,17 @@ def test_the_report_names_the_field(tmp_path):
 def test_a_table_with_unknown_names_is_read_as_advised(tmp_path):
     paths = write(tmp_path, "{step},0.1,{loss}", "t,alpha,f value")
     assert points(read_log(paths, advised(paths)[0])) == [CURVE]
-    log = read_log(paths, {"loss": "f value"})
-    assert points(log) == [COUNTED]
-    assert any("--column step=t" in notice for notice in log.notices)
+    with pytest.raises(InputError, match="--column step=t"):
+        read_log(paths, {"loss": "f value"})
 
 
 def test_two_print_statements_are_not_taken_for_one_series(tmp_path):
     paths = write(tmp_path, "Gain after pass {step} 77\nError after pass {step} {loss}")
     assert points(read_log(paths, advised(paths)[0])) == [CURVE]
-    (warning,) = read_log(paths, {"loss": "5"}).warnings
+    (warning,) = read_log(paths, {"loss": "5"}, steps_per_count=1).warnings
     *_, option = re.findall(r"\(--where (.*?)\)", warning)
     where = dict([shlex.split(option)[0].split("=")])
-    assert points(read_log(paths, {"loss": "5"}, where=where)) == [COUNTED]
+    assert points(read_log(paths, {"loss": "5"}, where=where, steps_per_count=1)) == [COUNTED]
 
 
 def test_a_heading_with_a_number_in_the_same_place_is_no_loss(tmp_path):
@@ -119,7 +118,7 @@ def test_a_wrong_cell_of_a_table_is_still_named(tmp_path, separator):
 
 def test_each_seed_and_split_counts_its_own_rows(tmp_path):
     paths = write(tmp_path, "1,train,{loss}\n1,val,9\n2,train,{loss}", "seed,split,loss")
-    assert points(read_log(paths)) == [COUNTED, COUNTED]
+    assert points(read_log(paths, steps_per_count=1)) == [COUNTED, COUNTED]
 
 
 def test_the_number_of_a_named_loss_column_still_chooses_it(tmp_path):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import zipfile
 
 import numpy as np
 import pytest
@@ -84,6 +85,7 @@ def test_a_saved_vector_is_read_like_its_text(tmp_path):
         ({"step": np.arange(30), "loss": LOSSES}, "one length"),
         ({"step": STEPS, "loss": np.ones((3, 3))}, "one length"),
         (np.ones((2, 2, 2)), "one length"),
+        ({"loss": np.ones((12, 50))}, r"shape \(12, 50\).*transpose"),
         (np.ones((10**9, 0)), "one length"),
         (LOSSES.astype(object), "Python objects"),
         ({"step": STEPS, "loss": LOSSES.astype(object)}, "Python objects"),
@@ -104,6 +106,37 @@ def test_an_array_with_a_false_size_is_refused(old, new, cause, tmp_path):
 
     with pytest.raises(InputError, match=cause):
         read_log([path])
+
+
+@pytest.mark.filterwarnings("ignore:Stored array in format 3.0")
+def test_a_field_may_have_any_name(tmp_path):
+    path = saved(tmp_path, np.rec.fromarrays([STEPS, LOSSES], names="step,误差"))
+    assert points(read_log([path], {"loss": "误差"})) == [[*zip(STEPS, LOSSES, strict=True)]]
+
+
+def test_only_the_arrays_of_the_curve_are_loaded(tmp_path):
+    with zipfile.ZipFile(tmp_path / "run.npz", "w") as archive:
+        archive.writestr("config.json", " " * 1000)
+        with archive.open("weights.npy", "w") as file:  # its data are missing
+            header = {"descr": "<f8", "fortran_order": False, "shape": (10**5, 10**5)}
+            np.lib.format.write_array_header_1_0(file, header)
+        with archive.open("curve.npy", "w") as file:
+            np.save(file, RECORDS)
+
+    assert points(read_log([tmp_path / "run.npz"])) == [[*zip(STEPS, LOSSES, strict=True)]]
+
+
+@pytest.mark.parametrize(
+    ("shape", "dtype", "limit"),
+    [((2_000_001,), "<f4", "rows"), ((10**6, 21), "<f4", "cells"), ((10**6,), "<U51", "bytes")],
+)
+def test_the_limits_are_applied_to_the_header(shape, dtype, limit, tmp_path):
+    with (tmp_path / "run.npy").open("wb") as file:
+        header = {"descr": dtype, "fortran_order": False, "shape": shape}
+        np.lib.format.write_array_header_1_0(file, header)
+
+    with pytest.raises(InputError, match=f"limit of .* {limit}"):
+        read_log([tmp_path / "run.npy"])
 
 
 @pytest.mark.parametrize("line", [1, 2, 40, 51])
@@ -165,6 +198,7 @@ def test_a_wandb_chart_has_runs_of_different_lengths(read):
         ("run-a-tag-cross_entropy.csv", "loss"),
         ("version_0.csv", "loss"),
         ("run-a-tag-accuracy.csv", None),
+        ("run-a-tag-edit_distance.csv", None),
         ("run-a-tag-loss_scale.csv", None),
         ("run-loss-tag-tokens.csv", None),
         ("run-a-tag-learning_rate.csv", None),

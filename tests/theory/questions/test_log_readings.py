@@ -305,11 +305,6 @@ def test_other_names_of_the_step_size_are_read_as_lr(read, name, form):
     assert points(read(form.format(name=name)), "lr") == [[(1, 0.5), (2, 0.25)]]
 
 
-@pytest.mark.parametrize("cells", [("30", "30"), ("auto", "auto"), ("0.5", "-0.5")])
-def test_a_column_that_cannot_hold_step_sizes_is_not_used(read, cells):
-    assert "lr" not in read("step,loss,step_size\n1,4,{}\n2,3,{}\n".format(*cells)).columns
-
-
 def test_the_learning_rate_comes_before_a_step_size(read):
     log = read("step,loss,step_size,learning_rate\n1,4,0.7,0.5\n2,3,0.6,0.25\n")
 
@@ -578,69 +573,40 @@ def test_mixed_line_ends_need_no_third_copy_of_the_text():
     assert peak < 2.5 * len(data)
 
 
-def test_a_step_size_counts_against_a_run_only_if_it_surely_is_lr(read):
-    rows = "".join(f"{t},{0.98**t},{0.9**t}\n" for t in range(200))  # the lengths of the steps
+@pytest.mark.parametrize("name", ["lr", "step_size", "stepsize"])
+@pytest.mark.parametrize(("size", "curvature"), [(0.4, 1), (4, 0.1)])
+def test_a_run_that_is_too_slow_for_its_step_size_fails(read, name, size, curvature):
+    rows = "".join(f"{t},{0.998**t},{size}\n" for t in range(0, 800, 4))
+    log = read(f"step,distance2,{name}\n{rows}")
+    finding, _ = check(log, "bsp-sc-const", L=curvature, mu=curvature / 4, n=2, sigma2=0)
 
-    def verdict(name, **columns):
-        log = read(f"step,distance2,{name}\n{rows}", **columns)
-        return check(log, "bsp-sc-const")[0].verdict
-
-    assert verdict("step_size") is Verdict.HOLDS
-    assert verdict("step_size", lr="step_size") is verdict("lr") is not Verdict.HOLDS
-
-
-def test_a_run_may_beat_its_baseline_at_what_may_not_be_the_same_step_sizes(read):
-    def verdict(name):
-        def log(floor):
-            rows = "".join(f"{t},{floor + 0.95**t},1\n" for t in range(200))
-            return read(f"step,loss,{name}\n{rows}")
-
-        return against_baseline(log(floor=0.1), log(floor=0.5))[0].verdict
-
-    assert verdict("step_size") is Verdict.HOLDS
-    assert verdict("lr") is Verdict.UNDECIDED
+    assert finding.verdict is Verdict.FAILS
 
 
-def test_a_step_size_with_its_own_counter_restarts_no_run(read):
-    losses = [(t, 1 / t) for t in [*range(1, 81), *range(61, 121)]]  # it is resumed once
-    rows = [f"{t},{y},\n" + (f"{t // 20},,0.1\n" if t % 20 == 0 else "") for t, y in losses]
-    log, expected = (read(f"step,loss,{name}\n" + "".join(rows)) for name in ("step_size", "other"))
+@pytest.mark.parametrize("name", ["lr", "step_size"])
+def test_a_lower_loss_at_the_same_step_sizes_is_suspect(read, name):
+    def log(floor):
+        rows = "".join(f"{t},{floor + 0.95**t},1\n" for t in range(200))
+        return read(f"step,loss,{name}\n{rows}")
 
-    assert points(log) == points(expected)
-
-
-@pytest.mark.parametrize("cell", [lambda t: 0.01 * 0.99**t, lambda t: 0.9**t, lambda t: "nan"])
-def test_a_step_size_hides_no_violated_bound_at_the_given_gam(read, cell):
-    rows = "".join(f"{t},{0.98**t},{cell(t)}\n" for t in range(200))
-    log = read(f"step,distance2,step_size\n{rows}")
-
-    assert check(log, "bsp-sc-const", L=1, mu=0.9, sigma2=0, gam=0.4)[0].verdict is Verdict.FAILS
+    assert against_baseline(log(floor=0.1), log(floor=0.5))[0].verdict is Verdict.UNDECIDED
 
 
-@pytest.mark.parametrize("warm_up", [1, 10])
-def test_a_step_size_that_peaks_at_the_given_gam_is_its_schedule(read, warm_up):
-    sizes = [0.4 * min((t + 1) / warm_up, warm_up / (t + 1)) for t in range(200)]
-    rows = "".join(f"{t},{0.98**t},{size}\n" for t, size in enumerate(sizes))
-    log = read(f"step,distance2,step_size\n{rows}")
+@pytest.mark.parametrize("name", ["distance", "dist", "dist_to_opt", "mean distance"])
+@pytest.mark.parametrize("form", ["step,{0}\n1,3.5\n2,1.5\n", "step 1 {0} 3.5\nstep 2 {0} 1.5\n"])
+def test_a_distance_is_squared(read, name, form):
+    columns = {}
+    if name not in ("distance", "dist"):
+        with pytest.raises(InputError) as refusal:
+            read(form.format(name))
+        *_, (_, columns) = hints(str(refusal.value))
 
-    assert check(log, "bsp-sc-const", L=1, mu=0.9, sigma2=0, gam=0.4)[0].verdict is Verdict.HOLDS
-
-
-def test_a_step_size_in_one_file_leaves_the_lr_of_another(tmp_path):
-    rows = "".join(f"{t},{1 + 1 / t},{1 / t},0.1\n" for t in range(1, 200))
-    paths = [tmp_path / "lr", tmp_path / "step_size"]
-    for path in paths:
-        path.write_text(f"step,loss,grad_norm2,{path.name}\n{rows}")
-
-    assert check(read_log(paths), "bsp-nonconvex")[0].verdict is Verdict.UNDECIDED
+    assert points(read(form.format(name), **columns), "distance2") == [[(1, 12.25), (2, 2.25)]]
 
 
-def test_step_sizes_at_different_steps_refuse_no_log(read):
-    rows = "".join(
-        f"{t},{seed},{1 + 1 / t},{1 / t},{0.1 if t == seed else ''}\n"
-        for seed in (1, 5)
-        for t in range(1, 200)
-    )
-    log = read(f"step,seed,loss,grad_norm2,step_size\n{rows}")
-
-    assert check(log, "bsp-nonconvex")[0].verdict is Verdict.HOLDS
+@pytest.mark.parametrize(
+    "text",
+    ["step,loss,dist\n" + printed("{t},{y},iid"), printed("step {t} loss {y} edit distance 3")],
+)
+def test_other_things_are_not_taken_for_the_distance(read, text):
+    assert list(read(text).columns) == ["loss"]

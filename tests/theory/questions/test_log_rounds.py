@@ -70,8 +70,8 @@ def test_local_epochs_do_not_add_to_the_rounds(tmp_path):
 
 @pytest.mark.parametrize("words", ["background", "seconds per round:", "num_round ="])
 def test_other_numbers_are_no_rounds(tmp_path, words):
-    log = read(tmp_path, "", words + " {step}\nloss {loss}")
-    assert (points(log), log.unit) == ([CURVE], "row")
+    with pytest.raises(InputError, match="if each row is N steps"):
+        read(tmp_path, "", words + " {step}\nloss {loss}")
 
 
 @pytest.mark.parametrize(("name", "warnings"), [("Client Index", 0), ("client", 0), ("model", 1)])

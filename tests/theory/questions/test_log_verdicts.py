@@ -14,6 +14,7 @@ from theory.questions.logs.reader import Log, LoggedSeries
 CURVE = [(10 * count, round(4 / count, 4)) for count in range(1, 61)]
 PLAIN = "step {step} loss {loss}"
 COST = "Cost after iteration {step}: {loss}"
+ROWS_ARE_STEPS = {"steps_per_count": 1}
 
 
 def lines(form, curve=CURVE):
@@ -61,8 +62,9 @@ def verdict(log):
     ],
 )
 def test_an_unplaced_value_rules_out_a_pass(form, closing, read):
-    whole = read(lines(form))
-    damaged = read(lines(form) + closing)
+    options = {} if "step" in form else ROWS_ARE_STEPS
+    whole = read(lines(form), options=options)
+    damaged = read(lines(form) + closing, options=options)
     assert (verdict(whole), verdict(damaged)) == ("HOLDS", "UNDECIDED")
     assert "line 61" in damaged.objection.reason
     assert against_baseline(damaged, whole)[0].verdict.name != "HOLDS"
@@ -125,20 +127,72 @@ def test_a_summary_like_the_earlier_ones_leaves_the_pass(read):
 
 
 @pytest.mark.slow
-def test_an_unused_counter_is_asked_for_only_if_it_changes_the_verdict(read):
-    assert verdict(read("n,loss\n" + lines("{step},{loss}"))) == "HOLDS"
+def test_an_unused_counter_is_asked_for(read):
     text = "n,grad_norm2\n" + lines("{step},{loss}", [(k**5, 1 / k) for k in range(1, 81)])
-    with pytest.raises(InputError, match="--column step=n. If not, add --steps-per-count 1"):
-        verdict(read(text))
+    with pytest.raises(InputError, match="--steps-per-count N.*--column step=n"):
+        read(text)
     assert verdict(read(text, step="n")) == "FAILS"
-    assert verdict(read(text, options={"steps_per_count": 1})) == "HOLDS"
+    assert verdict(read(text, options=ROWS_ARE_STEPS)) == "HOLDS"
 
 
-def test_an_unused_counter_decides_no_comparison(read):
-    base = read("n,loss\n" + lines("{step},{loss}"))
-    assert against_baseline(base, base)[0].verdict.name == "HOLDS"
-    with pytest.raises(InputError, match="--column step=n"):
-        against_baseline(read("n,loss\n" + lines("{step}0,{loss}")), base)
+@pytest.mark.parametrize(
+    "text",
+    [
+        "INFO:root:step, loss\n" + lines("INFO:root:{step}, {loss}"),
+        "_step,loss\n" + lines("{step},{loss}", [(t // 10, loss) for t, loss in CURVE]),
+    ],
+    ids=["logging", "calls of log"],
+)
+def test_counted_rows_are_compared_only_in_steps(text, read):
+    with pytest.raises(InputError, match="--steps-per-count N"):
+        read(text)
+    base = read(lines(PLAIN))
+    for steps, expected in (10, "HOLDS"), (30, "FAILS"):
+        run = read(text, options={"steps_per_count": steps})
+        assert against_baseline(run, base)[0].verdict.name == expected
+
+
+def in_epochs(length, logged, rate=0.995, name="loss"):
+    """Return a log of 1,000 steps whose counter starts again in each epoch."""
+    steps = (t for t in range(1000) if t % length in logged)
+    return f"epoch,step,{name}\n" + "".join(
+        f"{t // length},{t % length},{rate**t}\n" for t in steps
+    )
+
+
+@pytest.mark.parametrize("logged", [(0, 20, 24), (0, 10, 20, 24), range(25)])
+def test_a_row_at_the_end_of_each_epoch_gives_its_length(logged, read):
+    log = read(in_epochs(25, logged))
+    assert points(log) == [[(t, 0.995**t) for t in range(1000) if t % 25 in logged]]
+    assert log.step_factors == (1, 1)
+
+
+@pytest.mark.parametrize("length", [21, 25, 39])
+@pytest.mark.parametrize("logged", [(0, 20), (10, 20), (20,)])
+def test_the_interval_covers_every_length_that_an_epoch_may_have(logged, length, read):
+    if length > 20 + logged[-1] - (0, *logged)[-2]:
+        logged = (*logged, 30)
+    sparse, full = read(in_epochs(length, logged)), read(in_epochs(1000, range(1000)))
+    for pair in (sparse, full), (full, sparse):
+        finding, costs = against_baseline(*pair)
+        assert costs.ratios["steps"].low < 1 < costs.ratios["steps"].high
+        assert finding.verdict.name != "FAILS"
+
+
+def test_a_slow_run_does_not_pass_against_overcounted_epochs(read):
+    slow = read(in_epochs(1000, range(1000), 0.98 ** (1 / 2)))
+    assert against_baseline(slow, read(in_epochs(21, (0, 20), 0.98)))[0].verdict.name == "UNDECIDED"
+
+
+@pytest.mark.slow
+def test_no_bound_is_violated_by_overcounted_epochs(read):
+    def verdict(logged, rate):
+        log = read(in_epochs(21, logged, rate, "distance2"))
+        return check(log, "bsp-sc-const", L=1, mu=1, sigma2=0, n=1, gam=0.01)[0].verdict.name
+
+    assert verdict(range(21), 0.98) == "HOLDS"
+    assert verdict((0, 20), 0.98) == "UNDECIDED"
+    assert verdict((0, 20), 0.998) == "FAILS"
 
 
 @pytest.mark.slow
@@ -212,7 +266,7 @@ def test_a_remark_does_not_capture_the_chosen_step(read):
 @pytest.mark.parametrize("end", ["nan", "900.5"])
 def test_joining_runs_hides_no_divergence(form, end, read):
     first = lines(form, [*CURVE, (610, end)])
-    options = {"restarts": "continue"}
+    options = {"restarts": "continue"} | ROWS_ARE_STEPS
     assert (
         "line 61: the run diverges" in read(first + lines(form), options=options).objection.reason
     )
@@ -255,8 +309,8 @@ def test_printed_values_are_reported_by_name(read):
 
 def test_the_last_line_may_change_its_level(read):
     text = lines("INFO loss {loss}", CURVE[:-1]) + lines("WARNING loss {loss}", CURVE[-1:])
-    assert "--column 'loss=loss:'" in read(text).notices[-1]
-    assert len(points(read(text, loss="loss:"))[0]) == len(CURVE)
+    assert "--column 'loss=loss:'" in read(text, options=ROWS_ARE_STEPS).notices[-1]
+    assert len(points(read(text, options=ROWS_ARE_STEPS, loss="loss:"))[0]) == len(CURVE)
 
 
 def test_a_lone_summary_does_not_capture_a_field(read):

@@ -5,41 +5,36 @@ import io
 import math
 import re
 from collections.abc import Collection, Iterator, Mapping
+from functools import cache, partial
 from pathlib import Path
-from typing import IO
-from zipfile import ZipFile
 
-import numpy as np
-
-from mpiddl.inputs.arrays import NPY_MAGIC, READ_ERRORS, ZIP_MAGIC, array_header
+from mpiddl.inputs.arrays import NPY_MAGIC, READ_ERRORS, ZIP_MAGIC, StoredArray, stored_arrays
 from mpiddl.inputs.errors import check_size, file_error, quoted, quoted_list
 from mpiddl.inputs.tables import Array, normalized
+from theory.questions.logs.formats import MAX_BYTES, MAX_CELLS, MAX_ROWS
 from theory.questions.logs.names import QUANTITIES, is_held_out, is_loss, is_round, role_of
 
-MAX_ENTRIES = 8_000_000  # of all arrays; as text, they are about as large as the largest log
-ENTRY_BYTES = 8  # a wider entry, such as a text or a record, counts as several
-FIRST_NAME_BYTES = 400  # within which an archive names its first file
 UNNAMED = re.compile(r"(arr_\d+)?")  # as numpy.savez calls its positional arguments
 
 
 def holds_arrays(data: bytes) -> bool:
-    """Whether these are the contents of an .npy or .npz file."""
-    is_archive = data.startswith(ZIP_MAGIC) and b".npy" in data[:FIRST_NAME_BYTES]
-    return is_archive or data.startswith(NPY_MAGIC)
+    """Whether these are the contents of an .npy file or of an archive, such as an .npz file."""
+    return data.startswith((NPY_MAGIC, ZIP_MAGIC))
 
 
 def arrays_as_text(path: Path, data: bytes, chosen: Collection[str]) -> tuple[str, list[str]]:
     """Return the arrays as a table, and notices. `chosen` are the names that the user has given."""
     try:
-        arrays = dict(_arrays(path, data))
+        arrays = dict(_columns(path, stored_arrays(path, data)))
+        used = _arrays_of_curve(path, arrays, chosen)
+        _check_table(path, [*used.values()])
+        first, *others = (array.load().squeeze() for array in used.values())
     except READ_ERRORS as error:
         cause = f"the arrays cannot be read ({error})"
         raise file_error(path, None, cause, "Check that the file is complete") from error
 
-    used = _arrays_of_curve(path, arrays, chosen)
     text = io.StringIO()
     writer = csv.writer(text, delimiter="\t", lineterminator="\n")
-    first, *others = used.values()
     if first.ndim == 1 and not all(map(UNNAMED.fullmatch, used)):
         writer.writerow(used)
     writer.writerows(first if first.ndim == 2 else zip(first, *others, strict=True))
@@ -48,45 +43,42 @@ def arrays_as_text(path: Path, data: bytes, chosen: Collection[str]) -> tuple[st
     return text.getvalue(), [f"arrays not used: {quoted_list(unused)}"] if unused else []
 
 
-def _files(data: bytes) -> Iterator[tuple[str, IO[bytes]]]:
-    """Yield each array's name and its open file."""
-    if data.startswith(NPY_MAGIC):
-        yield "", io.BytesIO(data)
-        return
-    with ZipFile(io.BytesIO(data)) as archive:
-        for name in archive.namelist():
-            with archive.open(name) as file:
-                yield name.removesuffix(".npy"), file
+def _columns(path: Path, arrays: Mapping[str, StoredArray]) -> Iterator[tuple[str, StoredArray]]:
+    """Yield each array by name, or each field of its records, without axes of length 1."""
 
+    def squeezed(shape: tuple[int, ...]) -> tuple[int, ...]:
+        return tuple(length for length in shape if length != 1)
 
-def _arrays(path: Path, data: bytes) -> Iterator[tuple[str, Array | None]]:
-    """Yield each array by name, or each field of its records. One of Python objects is None."""
-    entries = 0
-    for name, file in _files(data):
-        shape, dtype = array_header(file)
-        entries += math.prod(shape) * max(1, dtype.itemsize // ENTRY_BYTES)
-        check_size(path, entries, MAX_ENTRIES, "entries")
-        if dtype.hasobject:
-            yield name, None
+    @cache
+    def records(name: str) -> Array:
+        shape, dtype, load = arrays[name]
+        check_size(path, math.prod(shape) * dtype.itemsize, MAX_BYTES, "bytes")
+        return load()
+
+    def field_of(name: str, field: str) -> Array:
+        return records(name)[field]
+
+    for name, (shape, dtype, load) in arrays.items():
+        if not dtype.names or dtype.hasobject:
+            yield name, StoredArray(squeezed(shape), dtype, load)
             continue
-
-        array = np.lib.format.read_array(file, allow_pickle=False).squeeze()
-        if dtype.names:
-            yield from ((field, array[field]) for field in dtype.names)
-        else:
-            yield name, array
+        for field in dtype.names:
+            field_shape = squeezed(shape + dtype[field].shape)
+            yield field, StoredArray(field_shape, dtype[field].base, partial(field_of, name, field))
 
 
 def _arrays_of_curve(
-    path: Path, arrays: Mapping[str, Array | None], chosen: Collection[str]
-) -> dict[str, Array]:
+    path: Path, arrays: Mapping[str, StoredArray], chosen: Collection[str]
+) -> dict[str, StoredArray]:
     """Return one matrix, or vectors of one length. Settings and weights are left out."""
-    objects = [name for name, array in arrays.items() if array is None]
+    if not arrays:
+        raise file_error(path, None, "the archive holds no NumPy array", "Export the curve as CSV")
+    objects = [name for name, array in arrays.items() if array.dtype.hasobject]
     if len(objects) == len(arrays) or any(_is_needed(name, chosen) for name in objects):
         cause = "the curve is an array of Python objects, which are not loaded"
         raise file_error(path, None, cause, "Save numbers, as in numpy.savez(file, loss=losses)")
 
-    series = {name: x for name, x in arrays.items() if x is not None and x.size > 1}
+    series = {n: x for n, x in arrays.items() if not x.dtype.hasobject and math.prod(x.shape) > 1}
     needed = [array for name, array in series.items() if _is_needed(name, chosen)]
     shapes = {array.shape for array in needed or series.values()}
     used = {name: array for name, array in series.items() if array.shape in shapes}
@@ -98,6 +90,18 @@ def _arrays_of_curve(
         remedy = "Save vectors of one length, as in numpy.savez(file, step=steps, loss=losses)"
         raise file_error(path, None, cause, remedy)
     return used
+
+
+def _check_table(path: Path, arrays: list[StoredArray]) -> None:
+    """Refuse arrays of one shape that lie the other way or are too large, before they load."""
+    shape = arrays[0].shape
+    if shape[0] < shape[-1]:
+        cause = f"the matrix of shape {shape} has more columns than rows, but each row is one step"
+        raise file_error(path, None, cause, "Save its transpose, or each run in a file of its own")
+    size = math.prod(shape)
+    check_size(path, shape[0], MAX_ROWS, "rows")
+    check_size(path, size * len(arrays), MAX_CELLS, "cells")
+    check_size(path, size * sum(array.dtype.itemsize for array in arrays), MAX_BYTES, "bytes")
 
 
 def _is_needed(name: str, chosen: Collection[str]) -> bool:

@@ -152,7 +152,7 @@ def name_of(pair: re.Match[str]) -> str:
     if not before or pair["word"]:
         return name
     both = re.sub(r"(?i)^valid(ation)? ", "val ", f"{before} {name}")
-    is_complete = role_of(name) not in (None, "loss")
+    is_complete = role_of(name) not in (None, "loss", "distance")  # "edit distance" is another
     if is_complete and not role_of(both) and not QUALIFIER.fullmatch(before):
         return name
     return both
