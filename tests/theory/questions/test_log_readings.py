@@ -599,7 +599,7 @@ def test_a_distance_is_squared(read, name, form):
     if name not in ("distance", "dist"):
         with pytest.raises(InputError) as refusal:
             read(form.format(name))
-        *_, (_, columns) = hints(str(refusal.value))
+        ((_, columns),) = hints(str(refusal.value).partition("Choose")[2])
 
     assert points(read(form.format(name), **columns), "distance2") == [[(1, 12.25), (2, 2.25)]]
 
