@@ -1,7 +1,8 @@
 """The report's tables of variants and verdicts. Colour is always accompanied by text."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import compress
+from math import nan
 from typing import NamedTuple
 from urllib.parse import quote
 
@@ -20,6 +21,8 @@ from bench.output.numbers import (
     typeset,
 )
 from bench.output.schema import EVIDENCE_LABELS, BoundRecord, RowRecord, VerdictRecord
+from bench.output.uncertainty import ROUGH_MARK, is_rough, marked, ties
+from theory.common.statistics import Estimate
 
 # The name and the tooltip of each figure of a variant, in the order of `_cells`.
 COLUMNS = (
@@ -115,7 +118,21 @@ def variants(rows: Sequence[RowRecord], problem: str, gap: str) -> Markup:
             body += [element("tr", heading, class_="family"), *lines]
     table = data_table(f"Variants on {problem}", headers, body, "variants")
     legend = element("p", f"{mark} {meaning.format(gap=gap)}", class_="note") if lowest else None
-    return join([scrollable(table, f"table of variants on {problem}"), legend])
+    notes = (element("p", text, class_="note") for text in _rough_rows(rows, gap))
+    return join([scrollable(table, f"table of variants on {problem}"), legend, *notes])
+
+
+def _estimate(row: RowRecord) -> Estimate:
+    return Estimate(*(nan if x is None else x for x in (row.gap, row.gap_low, row.gap_high)))
+
+
+def _rough_rows(rows: Sequence[RowRecord], gap: str) -> Iterator[str]:
+    """Yield a sentence for each row whose gap is rough, with its ties."""
+    for row in rows:
+        if is_rough(estimate := _estimate(row)):
+            tied = ties(estimate, {one.name: _estimate(one) for one in rows if one is not row})
+            tie = f" Its {gap} ties with that of: {', '.join(tied)}." if tied else ""
+            yield f"{ROUGH_MARK} {row.name} has too few runs for precise numbers.{tie}"
 
 
 def _lowest(rows: Sequence[RowRecord]) -> list[RowRecord]:
@@ -158,7 +175,8 @@ def _cells(row: RowRecord) -> list[_Cell]:
 
     gap = _Cell(element("span", "diverged", class_="wrong"))
     if row.gap is not None:
-        gap = _Cell(scientific(row.gap), _small(interval(row.gap_low, row.gap_high, scientific)))
+        limits = interval(row.gap_low, row.gap_high, scientific)
+        gap = _Cell(marked(scientific(row.gap), _estimate(row)), _small(limits))
 
     waiting = {name: percent(row.wait_fractions.get(name)) for name in ("simulator", "mpi")}
     per_round = format_plain(row.bytes_per_round and round(row.bytes_per_round))
@@ -183,8 +201,12 @@ def _cells(row: RowRecord) -> list[_Cell]:
 
 
 def _ratio_to_bsp(row: RowRecord) -> _Cell:
-    """Return the ratio, and bsp's step size unless both rows have that of the table."""
+    """Return the ratio, a rough one's interval, and bsp's step size unless it is the row's."""
     ratio = format_plain(row.gap_over_bsp, 3)
+    if row.gap_over_bsp and is_rough(gap := _estimate(row)):
+        bsp = gap.value / row.gap_over_bsp
+        limits = interval(gap.low / bsp, gap.high / bsp, lambda limit: format_plain(limit, 2))
+        ratio = join([ROUGH_MARK, ratio, _small(limits)])
     if row.gap_over_bsp is None or row.bsp_step_size in (None, row.step_size):
         return _Cell(ratio)
     return _Cell(join([ratio, _small(f"bsp at step size {format_plain(row.bsp_step_size, 3)}")]))
@@ -201,6 +223,7 @@ def _with_note(value: str, label: str, other: str) -> _Cell:
 
 
 def _to_target(row: RowRecord, cost: str, tuned: str) -> _Cell:
+    cost = marked(cost, _estimate(row))
     return _with_note("never" if cost == DASH and row.target is not None else cost, "tuned", tuned)
 
 

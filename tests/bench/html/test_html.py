@@ -129,6 +129,22 @@ def test_the_page_is_well_formed_and_self_contained(unchanged):
     assert len(page) < 3e6
 
 
+def test_a_rough_error_is_shown_with_its_interval_and_its_ties():
+    def row(name, gap, half_width):
+        values = {"gap": gap, "gap_low": gap - half_width, "gap_high": gap + half_width}
+        values |= {"gap_over_bsp": gap / 2, "seconds_to_target": 3.0}
+        return RowRecord("p", name, "bsp", "bsp", "allreduce", "identity", 4, 8, **values)
+
+    precise = [row("near", 2.1, 0.1), row("close", 2.0, 0.1), row("far", 4, 0.1)]
+    assert "~" not in variants(precise, "p", "f")
+
+    page = variants([row("mine", 1.74, 0.4), *precise], "p", "f")
+    assert "~0.87<small>[0.67, 1.1]" in page
+    assert "~3" in page
+    (note,) = re.findall('class="note">([^<]*)', page)
+    assert re.findall("mine|near|close|far", note) == ["mine", "near", "close"]
+
+
 def test_every_variant_verdict_and_plot_is_shown(folder, unchanged):
     page = check(unchanged)
     for row in json.loads((folder / "table.json").read_text("utf-8")):

@@ -29,6 +29,7 @@ from bench.harness.targets import TargetCost
 from bench.output import fastest
 from bench.output.rates import WHERE_THEOREMS_ARE
 from bench.output.schema import BoundRecord, LawRecord, SpeedupRecord
+from bench.output.uncertainty import marked
 from bench.perfmodel.cluster import NamedNetwork
 from bench.predictions.checks import Status
 from bench.predictions.tables import ProblemTable
@@ -120,7 +121,7 @@ class ShortPrinter(Printer):
             self._unprinted_start = None
 
         record = row.record
-        cells = [ratio_text(record["gap_over_bsp"])]
+        cells = [marked(ratio_text(record["gap_over_bsp"]), row.gap)]
         if row.table.is_linear:
             cells.append(ratio_text(record["predicted_gap_over_bsp"]))
         else:
@@ -137,6 +138,7 @@ class ShortPrinter(Printer):
                 self.text(f"  {row.curve_check.detail}")
         elif row.table.is_linear and record["evidence"] != "theory":
             self.describe(EVIDENCE_LEGEND[record["evidence"]])
+        self._uncertainty(row)
         self._faults(row)
 
     def _costs(self, row: CheckedRow) -> list[str]:
@@ -147,7 +149,8 @@ class ShortPrinter(Printer):
             return ["never", "never"]
         if unit is None:
             return target_cells(row)
-        return [ratio_text(cost.seconds / unit.seconds), ratio_text(cost.bytes / unit.bytes)]
+        ratios = cost.seconds / unit.seconds, cost.bytes / unit.bytes
+        return [marked(ratio_text(ratio), row.gap) for ratio in ratios]
 
     def legend(self, rows: Sequence[CheckedRow], network: NamedNetwork) -> None:
         """Say where the methods' theorems are, unless the table of rates has."""

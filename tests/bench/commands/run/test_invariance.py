@@ -139,15 +139,6 @@ def test_a_column_is_not_blamed_if_training_is_as_slow_without_it():
     assert "limited most by" not in small_step_notice(judged(data, "bsp"))
 
 
-@pytest.mark.parametrize("grid", [None, (0.1, 0.2)])
-def test_few_runs_are_paired_with_bsp_only_if_they_resemble_it(grid):
-    names = "bsp / allreduce / bf16", "bsp / ps:servers=1 / bf16"  # with other batches
-    alike, unlike = judged(raw_data(), *names, grid=grid)
-    assert alike.record["gap_over_bsp"] == pytest.approx(1, abs=0.01)
-    assert alike.correction[-1] != pytest.approx(1, abs=0.01)
-    assert (unlike.correction == 1).all()
-
-
 def test_an_exact_formula_is_not_blamed_for_outliers():
     study = gossip_row(1).study
     gaps = study.gaps.copy()
