@@ -37,7 +37,7 @@ ENTRIES = 256  # per layer
 def machine(options: Options) -> None:
     """Measure and print the times, and optionally save them for `merged`; collective."""
     with MPICommunicator() as comm:
-        require_writable(comm, options.out, file=True)
+        require_writable(comm, options.out)
         model = problem(options.problems[0], comm.size)
         console, _ = print_header(comm)
         measured = with_loop_overhead(comm, measure_machine(comm))

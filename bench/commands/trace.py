@@ -25,7 +25,7 @@ def simulate_curve(run: Run, network: Network, spans: list[Span] | None = None) 
 def trace(options: Options) -> None:
     """Simulate a variant and write its trace, on rank 0."""
     with communicator() as comm:
-        require_writable(comm, options.out, file=True)
+        require_writable(comm, options.out)
         network = resolve_network(comm, options.network)
     if comm.rank != 0:
         return

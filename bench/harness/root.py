@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from contextvars import ContextVar
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from bench.output.files import check_folder, why_unwritable
+from bench.output.ownership import Results, locked
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
@@ -74,27 +77,26 @@ def from_root(comm: MPICommunicator, function: Callable[[], T]) -> T:
     return cast(T, value)
 
 
-def require_writable(
-    comm: MPICommunicator, out: Path | None, *results: str, file: bool = False
-) -> None:
-    """Raise ConfigurationError on all ranks if rank 0 cannot write to `out`; collective.
-
-    `out` is a folder unless `file` is true. `results` are glob patterns of the files to replace.
-    """
+def require_writable(comm: MPICommunicator, file: Path | None) -> None:
+    """Raise ConfigurationError on all ranks if rank 0 cannot write `file`; collective."""
 
     def probe() -> None:
-        from bench.output.files import why_unwritable  # imported on rank 0 only
-
-        if out is None:
-            return
-        if file:
-            reason = why_unwritable(out.parent, out.name)
-        elif not (reason := why_unwritable(out)):
-            found = (path.relative_to(out) for pattern in results for path in out.glob(pattern))
-            # A link is replaced, whatever protects its target.
-            existing = (name for name in found if not (out / name.parts[0]).is_symlink())
-            reason = why_unwritable(out, *map(str, existing))
-        if reason is not None:
+        if file is not None and (reason := why_unwritable(file.parent, file.name)):
             raise ConfigurationError(reason)
 
     from_root(comm, probe)
+
+
+def require_folder(comm: MPICommunicator, out: Path | None, results: Results) -> None:
+    """Raise ConfigurationError on all ranks unless rank 0 may write its `results`; collective."""
+    if out is not None:
+        from_root(comm, partial(check_folder, out, results))
+
+
+@contextmanager
+def exclusive_folder(comm: MPICommunicator, out: Path | None) -> Iterator[None]:
+    """Keep other runs out of `out`, or raise ConfigurationError on all ranks; collective."""
+    with ExitStack() as held:
+        if out is not None:
+            from_root(comm, lambda: held.enter_context(locked(out)))
+        yield

@@ -11,7 +11,6 @@ from bench.html.pictures import Axes, PlotLine, legend, line_style, panel, stand
 from bench.html.tables import data_table, scrollable
 from bench.output.variant_rates import LEGEND, Point, VariantRates, notes, summary, table_rows
 
-SECTION_ID = "variant-rates"
 LINE_COLOURS = ("blue", "orange", "green", "purple", "red", "teal", "brown")
 AXES = Axes("steps T", "mean squared gradient", log_x=True, log_y=True)
 CAPTION = "Each error is at its best step size. Pale lines have the slopes that are proved."
@@ -70,7 +69,7 @@ def sections(records: Sequence[VariantRates], with_plots: bool) -> list[tuple[st
         figures = (figure(title, plot, legend(lines)) for title, plot, lines in _panels(records))
         parts += [element("div", *figures, class_="pictures"), element("p", CAPTION, class_="note")]
     parts += map(_variant, records)
-    return [(SECTION_ID, "Rates of your variants", join(parts))]
+    return [("variant-rates", "Rates of your variants", join(parts))]
 
 
 def _variant(record: VariantRates) -> Markup:

@@ -10,7 +10,8 @@ from bench.mutants.catalogue import MUTANTS
 from bench.mutants.launch import run
 from bench.mutants.mutant import Mutant
 from bench.mutants.results import Result, passed, summary
-from bench.output.files import why_unwritable, write
+from bench.output.files import check_folder, write
+from bench.output.ownership import json_keys
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import unknown_message
 from mpiddl.system import launcher
@@ -46,8 +47,8 @@ def _run_and_report(mutants: Sequence[Mutant], timeout: float, out: Path | None)
         raise ConfigurationError(f"--timeout must be positive, got {timeout:g}")
     if (launcher.launcher_size() or ("", 1))[1] > 1:
         raise ConfigurationError("this command starts its own MPI jobs: run it without mpirun")
-    if out is not None and (reason := why_unwritable(out, "mutants.json")):
-        raise ConfigurationError(reason)
+    if out is not None:
+        check_folder(out, {"mutants.json": json_keys("suite caught control mutated")})
 
     results = list[Result]()
     controls = 0

@@ -1,5 +1,6 @@
 """Result folders and atomic file writes."""
 
+import errno
 import json
 import time
 from collections.abc import Mapping
@@ -8,6 +9,8 @@ from math import isfinite
 from pathlib import Path
 from typing import Any
 
+from bench.output.ownership import Results, Signature, is_result, require_own
+from mpiddl.errors import ConfigurationError
 from mpiddl.system import saving
 
 # The pictures that a run saves beside its report.
@@ -45,7 +48,7 @@ def remove_pictures(folder: Path) -> None:
     """Remove an earlier run's pictures, but no other file that has one of their names."""
     for path in folder / CURVES_PICTURE, folder / BOUNDS_PICTURE:
         with suppress(OSError):
-            if path.is_file() and f"<dc:title>{PICTURE_CREATOR}<".encode() in path.read_bytes():
+            if is_result(path, Signature((f"<dc:title>{PICTURE_CREATOR}<",))):
                 path.unlink()
 
 
@@ -67,6 +70,20 @@ def why_unwritable(folder: Path, *names: str) -> str | None:
     try:
         folder.mkdir(parents=True, exist_ok=True)
     except OSError as error:
+        if error.errno in (errno.ENOSPC, errno.EDQUOT):
+            raise  # a full disk is no mistake in the command
         return f"{folder} cannot be written: {error.strerror or error}"
     reasons = (saving.why_unwritable(folder / name) for name in names or ["*"])
     return next(filter(None, reasons), None)
+
+
+def check_folder(folder: Path, results: Results) -> None:
+    """Create `folder`; raise ConfigurationError unless a command may write its `results` there."""
+    if not (reason := why_unwritable(folder)):
+        found = (path.relative_to(folder) for pattern in results for path in folder.glob(pattern))
+        # A link is replaced, whatever protects its target.
+        existing = (name for name in found if not (folder / name.parts[0]).is_symlink())
+        reason = why_unwritable(folder, *map(str, existing))
+    if reason is not None:
+        raise ConfigurationError(reason)
+    require_own(folder, results)

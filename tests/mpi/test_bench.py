@@ -12,10 +12,11 @@ from bench.commands.links.hosts import find_placement
 from bench.commands.verify.decentralized import UncheckedGossip
 from bench.harness.jobs import Job, validate_jobs
 from bench.harness.network import resolve_network
-from bench.harness.root import from_root, require_writable
+from bench.harness.root import exclusive_folder, from_root, require_folder, require_writable
 from bench.harness.runner import JobRunner
 from bench.harness.wrappers import PureAveraging
 from bench.output.console import Progress
+from bench.output.ownership import PANELS
 from bench.perfmodel.cluster import named_network
 from bench.perfmodel.machine import REPETITIONS, SIZES, message_seconds
 from mpiddl.architecture.gossip import Gossip
@@ -152,9 +153,9 @@ def test_an_invalid_job_is_rejected_on_all_ranks(comm):
 def test_only_a_protected_result_rules_its_folder_out(comm, tmp_path, monkeypatch):
     (tmp_path / "cells.json").touch()
     monkeypatch.setattr("os.access", lambda *_: False)  # root may write any file
-    require_writable(comm, tmp_path, "advice.json")
+    require_folder(comm, tmp_path, {"advice.json": PANELS})
     with pytest.raises(ConfigurationError, match="cells.json cannot be written: it is read-only"):
-        require_writable(comm, tmp_path, "advice.json", "cells.*")
+        require_folder(comm, tmp_path, {"advice.json": PANELS, "cells.*": PANELS})
 
 
 def test_a_folder_that_rank_0_cannot_write_is_rejected_on_all_ranks(comm, tmp_path):
@@ -162,11 +163,16 @@ def test_a_folder_that_rank_0_cannot_write_is_rejected_on_all_ranks(comm, tmp_pa
     if comm.rank == 0:
         place.write_text("")
     with pytest.raises(ConfigurationError, match="cannot be written"):
-        require_writable(comm, place)
+        require_folder(comm, place, {})
     with pytest.raises(ConfigurationError, match="write the name of a file"):
-        require_writable(comm, tmp_path, file=True)
-    require_writable(comm, tmp_path / "new" / "file", file=True)
-    require_writable(comm, tmp_path if comm.rank == 0 else place)  # only rank 0 checks
+        require_writable(comm, tmp_path)
+    require_writable(comm, tmp_path / "new" / "file")
+    require_folder(comm, tmp_path if comm.rank == 0 else place, {})  # only rank 0 checks
+
+
+def test_a_folder_in_use_is_refused_on_all_ranks(comm, tmp_path):
+    with exclusive_folder(comm, tmp_path), pytest.raises(ConfigurationError, match="another run"):
+        exclusive_folder(comm, tmp_path).__enter__()
 
 
 def test_a_matrix_that_is_not_doubly_stochastic_moves_the_mean(comm):

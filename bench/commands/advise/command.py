@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING
 from bench.commands.advise.advice import Advice
 from bench.harness.header import print_header
 from bench.harness.network import resolve_network
-from bench.harness.root import communicator, from_root, require_writable
+from bench.harness.root import communicator, from_root, require_folder
 from bench.options import Options
 from bench.output.console import open_console
+from bench.output.ownership import json_keys
 from bench.perfmodel.cluster import (
     CPU_GAMMA,
     GPU_GAMMA,
@@ -46,7 +47,7 @@ SHAPES_WARNING = (
 def advise(options: Options) -> None:
     """Print the recommendation on rank 0; other ranks only help to measure the network."""
     with communicator() as comm:
-        require_writable(comm, options.out, "advice.json")
+        require_folder(comm, options.out, {"advice.json": json_keys("cluster advised plain")})
         cluster = _cluster(comm, options.network)
         setting = from_root(comm, lambda: scenario_of(options, cluster))
         if options.verbose:

@@ -4,12 +4,13 @@ from bench.commands.cells.runs import CellSettings, CellSweep
 from bench.harness.header import print_header
 from bench.harness.jobs import validate_jobs
 from bench.harness.network import resolve_network
-from bench.harness.root import communicator, from_root, require_writable
+from bench.harness.root import communicator, from_root, require_folder
 from bench.harness.runner import JobRunner
 from bench.harness.sweep import cached_problem
 from bench.harness.variants import step_size_grid
 from bench.options import Options
 from bench.output.console import Progress
+from bench.output.ownership import CELL_FILES
 from mpiddl.comm.simulated import Network
 from mpiddl.stragglers import parse
 
@@ -18,7 +19,7 @@ def cells(options: Options) -> None:
     """Run the comparison on all ranks and print the table on rank 0; collective."""
     parse(options.stragglers, options.seed)  # validate before starting MPI
     with communicator() as comm:
-        require_writable(comm, options.out, "cells.json", "cells.svg")
+        require_folder(comm, options.out, CELL_FILES)
         network = resolve_network(comm, options.network)
         setting = _setting(options, network.network)
         runs = CellSweep(setting)

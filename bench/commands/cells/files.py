@@ -1,4 +1,4 @@
-"""The files of `cells --out DIR`: cells.json, cells.svg, and report.html if it already exists."""
+"""The files of `cells --out DIR`: cells.json, cells.svg, and a run's report.html if it is there."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -8,6 +8,7 @@ from bench.html import NAME, write_report
 from bench.html.cells import panels
 from bench.html.pictures import can_draw, standalone_svg
 from bench.output.files import write, write_text
+from bench.output.ownership import RUN_REPORT, is_result
 from bench.output.schema import CellRecord, build
 
 
@@ -19,7 +20,7 @@ def save(folder: Path, objects: Sequence[Mapping[str, Any]]) -> list[str]:
         records = [build(CellRecord, record, "cells.json") for record in objects]
         write_text(folder / "cells.svg", plot_svg(records))
         names.append("cells.svg")
-    if (folder / NAME).exists():
+    if (folder / "machine.json").exists() and is_result(folder / NAME, RUN_REPORT):
         write_report(folder)
         names.append(NAME)
     return names

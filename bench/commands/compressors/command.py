@@ -4,21 +4,26 @@ from bench.commands.compressors.runs import CompressorSweep
 from bench.commands.speed.compressors import typical_specs
 from bench.harness.header import print_header
 from bench.harness.jobs import validate_jobs
-from bench.harness.root import communicator, from_root, require_writable
+from bench.harness.root import communicator, from_root, require_folder
 from bench.harness.runner import JobRunner
 from bench.options import Options
 from bench.output.console import Progress
+from bench.output.ownership import PANELS, json_keys
 
 STEPS = 64
 SEEDS = 3
 QUICK_STEPS = 24
 QUICK_SEEDS = 2
+RESULT_FILES = {
+    "compressors.json": json_keys("constant_measured bits_measured"),
+    "compressors.svg": PANELS,
+}
 
 
 def compressors(options: Options) -> None:
     """Report the guarantee, cost and training loss of every compressor; collective."""
     with communicator() as comm:
-        require_writable(comm, options.out, "compressors.json", "compressors.svg")
+        require_folder(comm, options.out, RESULT_FILES)
         specs = typical_specs()
         quick = options.quick
         steps = QUICK_STEPS if quick else STEPS

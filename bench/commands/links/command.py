@@ -61,7 +61,7 @@ def links(options: Options) -> None:
         raise ConfigurationError(f"{flag} is an option of {SCALING}: add --only {SCALING}")
 
     with MPICommunicator() as comm:
-        require_writable(comm, options.out, file=True)
+        require_writable(comm, options.out)
         placement = find_placement(comm)
         console, environment = print_header(comm)
         machine = measure_machine(comm)

@@ -23,8 +23,9 @@ from bench.commands.peers.time_to_target import time_to_target
 from bench.commands.speed.command import report_measurements
 from bench.commands.speed.measure import Measurement, limits_apply, summarize
 from bench.harness.header import print_header
-from bench.harness.root import from_root, require_writable
+from bench.harness.root import from_root, require_folder, require_writable
 from bench.options import Options
+from bench.output.ownership import Signature
 from mpiddl.arrays import Array
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
@@ -36,6 +37,10 @@ MAX_LOSS_DIFFERENCE = 1e-3  # relative loss difference allowed for rounding afte
 STEPS = 10
 REPETITIONS = 9
 UNIT = "x as fast"
+DEFAULT_TEXT_FILES = {
+    "text.runs.json": Signature(('[[["',)),
+    "text.png": Signature(("Matplotlib",), beside="text.runs.json"),
+}
 
 
 def peers(options: Options) -> None:
@@ -48,7 +53,9 @@ def peers(options: Options) -> None:
                 "peers needs at least two ranks: mpirun -np 2 python -m mpiddl bench peers"
             )
 
-        require_writable(comm, options.out, file=True)
+        require_writable(comm, options.out)
+        if options.out is None and any(name in parts for name in TEXT_PARTS):
+            require_folder(comm, Path("out"), DEFAULT_TEXT_FILES)
         console, machine = print_header(comm)
         measurements = []
         if collective_parts:

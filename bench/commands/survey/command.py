@@ -3,15 +3,20 @@
 from bench.commands.survey.fit import MODELS
 from bench.commands.survey.results import SurveyResults, read_measurements
 from bench.harness.header import print_header
-from bench.harness.root import communicator, from_root, require_writable
+from bench.harness.root import communicator, from_root, require_folder
 from bench.options import Options
+from bench.output.ownership import PANELS, Signature
+
+RESULT_FILES = {
+    "predictions.csv": Signature(("model,network,method,gpus,predicted",)),
+    **{f"survey-{model.lower()}.svg": PANELS for model in MODELS},
+}
 
 
 def survey(options: Options) -> None:
     """Predict the survey's table."""
     with communicator() as comm:
-        plots = (f"survey-{model.lower()}.svg" for model in MODELS)
-        require_writable(comm, options.out, "predictions.csv", *plots)
+        require_folder(comm, options.out, RESULT_FILES)
         table = from_root(comm, lambda: read_measurements(options.table))
         console, _ = print_header(comm)
     if console is None:

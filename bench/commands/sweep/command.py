@@ -24,11 +24,12 @@ from bench.commands.sweep.store import RunStore
 from bench.harness.header import print_header
 from bench.harness.jobs import Execution, Job, Outcome
 from bench.harness.network import on_hosts, resolve_network
-from bench.harness.root import communicator, from_root, require_writable
+from bench.harness.root import communicator, from_root, require_folder
 from bench.harness.runner import estimated_cost, simulate_job
 from bench.harness.variants import group_notices, ranks_per_host, shared_spec_files
 from bench.output.console import Progress
 from bench.output.numbers import count
+from bench.output.ownership import Signature, json_keys
 from mpiddl.errors import ConfigurationError, Diverged, MpiddlError
 from mpiddl.inputs.errors import escaped
 from mpiddl.runtime.agreement import check_problem
@@ -41,6 +42,15 @@ if TYPE_CHECKING:
 
 EXIT_UNFINISHED = 3  # after --time-limit
 T = TypeVar("T")
+RESULT_FILES = {
+    "sweep.json": json_keys("epochs batch seeds stragglers left_out"),
+    "sweep.csv": Signature(("problem,sharding,name,workers,variant,",)),
+    **{
+        f"{name}.{suffix}": Signature(("Matplotlib",), beside="sweep.json")
+        for name in ("steps", "bytes", "time", "workers", "step-sizes")
+        for suffix in ("png", "pdf")
+    },
+}
 
 
 def _from_all(comm: MPICommunicator, work: Callable[[], T]) -> list[T]:
@@ -237,8 +247,8 @@ def sweep(options: SweepOptions) -> None:
         gc.freeze()  # and what the factories have imported or cached
 
         store = from_root(comm, lambda: RunStore(out / "runs", options.plugin or ()))
-        require_writable(comm, out / "runs")
-        require_writable(comm, out, "sweep.json", "sweep.csv", "report.html")
+        require_folder(comm, out, RESULT_FILES)
+        require_folder(comm, out / "runs", {})
         if store.damaged and comm.rank == 0:
             _warn(
                 f"damaged or unreadable in {out / 'runs'}: {', '.join(sorted(store.damaged))}. "

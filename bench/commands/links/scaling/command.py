@@ -30,7 +30,7 @@ def scaling(options: Options) -> None:
     """Measure the table; rank 0 exits with code 1 if a method ends at a wrong model; collective."""
     with MPICommunicator() as world, by_host(world) as comm:
         takes_part = is_used(comm, options.server_hosts)
-        require_writable(comm, options.out, file=True)
+        require_writable(comm, options.out)
         console, machine = print_header(comm, verbose=False)
 
         with comm.split(int(takes_part)) as used:

@@ -12,12 +12,13 @@ from bench.commands.run.variant_rates.runs import run_trial
 from bench.commands.run.variant_rates.study import VariantStudy
 from bench.harness.header import print_header
 from bench.harness.pool import rank_pool
-from bench.harness.root import from_root, require_writable
+from bench.harness.root import from_root, require_folder
 from bench.harness.variants import Count
 from bench.options import Options
 from bench.output import variant_rates as output
 from bench.output.console import Progress
 from bench.output.files import write, write_text
+from bench.output.ownership import PANELS, VARIANT_RATES
 from bench.output.variant_rates import VARIANT_RATES_FILE, VariantRates
 from mpiddl.errors import ConfigurationError
 
@@ -37,7 +38,7 @@ def measure_variants(
 ) -> None:
     """Print and save the rates of each --variant; collective."""
     studies = from_root(comm, partial(_plan, options))
-    require_writable(comm, options.out, VARIANT_RATES_FILE, PICTURE_FILE)
+    require_folder(comm, options.out, {VARIANT_RATES_FILE: VARIANT_RATES, PICTURE_FILE: PANELS})
     from_root(comm, partial(_saved_records, options.out))  # refuses a damaged file before training
 
     console, _ = print_header(comm, verbose=False)

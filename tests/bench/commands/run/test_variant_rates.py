@@ -226,7 +226,7 @@ def test_the_report_and_the_picture_keep_text_as_text(tmp_path):
     assert "warning: &lt;i&gt;" in page
 
     (tmp_path / "report.html").write_text("of a sweep")
-    with pytest.raises(ConfigurationError, match="another command"):
+    with pytest.raises(ConfigurationError, match="report.html"):
         write_report(tmp_path)
 
 
