@@ -119,3 +119,16 @@ def test_a_broken_test_ends_the_job_and_is_shown(what, tmp_path):
     job = launch(2, [*INNER, *outside], 60)
     assert job.code != 0, job.all
     assert shown in job.out + job.err, job.all
+
+
+@pytest.mark.slow
+def test_replicas_that_differ_fail_a_script_that_never_closes():
+    script = (
+        "import mpiddl, numpy\n"
+        "trainer = mpiddl.Trainer(numpy.zeros(2), 'bsp')\n"
+        "trainer.params[0] = trainer.rank\n"
+        "trainer.step(trainer.params)\n"
+    )
+    job = launch(2, ["-c", script])
+    assert job.code != 0, job.all
+    assert "replicas of the model differ" in job.err, job.all

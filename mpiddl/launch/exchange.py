@@ -43,6 +43,7 @@ class LaunchedExchange(ModelExchange):
     """An exchange that averages the passes for which DDP prepares. A server has no `listener`."""
 
     _leave_patience = 0.0  # a failure ends the job
+    _refuses_unequal_replicas = False  # the result is that of DDP
 
     def __init__(
         self,

@@ -32,6 +32,7 @@ class OptimizerExchange(ModelExchange):
     """The exchange of a `DistributedOptimizer`; construction copies rank 0's optimizer state."""
 
     _finds_deadlocks = True
+    _step_of_load: int | None = None  # after which the script last loaded trained weights
 
     def __init__(
         self,
@@ -74,6 +75,7 @@ class OptimizerExchange(ModelExchange):
         super().start(seed, log, log_every, previous)
         self.checks = StepChecks(self.optimizer, self.rounds) if self.rounds else None
         self.state_dicts.attach(self.optimizer)
+        self.state_dicts.call_before_loads(self.model, self._note_load)
         if self._loaded_steps:
             self.state_dicts.load_from(self.optimizer, {STATE_KEY: {"steps": self._loaded_steps}})
 
@@ -127,6 +129,12 @@ class OptimizerExchange(ModelExchange):
             self.optimizer.register_step_pre_hook(self._require_in_step),
             *refuse_second_reducer(set(self.flat.layer_by_id)),
         ]
+
+    def _note_load(self, values: dict[Tensor, object], assign: bool) -> None:
+        self._step_of_load = self.steps
+
+    def _has_just_loaded(self) -> bool:
+        return self._step_of_load == self.steps
 
     def _on_gradient(self, layer: int) -> None:
         if self.checks and self.active_rounds and not self._in_no_sync:

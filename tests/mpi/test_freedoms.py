@@ -17,10 +17,7 @@ from tests import freedoms
 from tests.freedoms import COMPONENTS, FREEDOMS, LONG, MEDIUM, SHORT, differs, variants_with
 from tests.sampling import sweep
 
-pytestmark = [
-    pytest.mark.mpi(min_size=2),
-    pytest.mark.filterwarnings("ignore", "error:the replicas"),
-]
+pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.filterwarnings("ignore")]
 DEVICE = os.environ.get("FREEDOMS_DEVICE", "cpu")
 STEPS = 5  # within a round of local steps
 ARCHITECTURES = [one for one in COMPONENTS if one[0] == 1]
@@ -191,7 +188,7 @@ def test_a_shift_that_is_undone_leaves_the_model(comm, entries, components, habi
 def test_an_undone_shift_is_noticed_if_bits_are_compared(comm, monkeypatch):
     train(comm, "bsp / allreduce", weights(SHORT), shifting(weight_noise))
     monkeypatch.setattr(replicas, "exceeds_rounding", lambda new, old, *_: bool((new != old).any()))
-    with pytest.raises((UserWarning, mpiddl.PeerFailed), match="replicas"):
+    with pytest.raises(mpiddl.ConfigurationError, match="replicas"):
         train(comm, "bsp / allreduce", weights(SHORT), shifting(weight_noise))
 
 
@@ -203,15 +200,15 @@ def masked_model(value):
 
 def test_a_large_entry_hides_no_write_of_one_rank(comm):
     write = assigning(masked_model(7), 2, ranks=[0])
-    with pytest.raises((UserWarning, mpiddl.PeerFailed), match="replicas"):
+    with pytest.raises(mpiddl.ConfigurationError, match="replicas"):
         train(comm, "bsp / allreduce", masked_model(0), write, scale=0.0)
 
 
-def test_replicas_that_differ_by_more_than_rounding_are_told(comm):
+def test_replicas_that_differ_by_more_than_rounding_are_refused(comm):
     def nudge(trainer, step):
         trainer.params["b"][0, 0] += 1e-9 * trainer.rank
 
-    with pytest.raises((UserWarning, mpiddl.PeerFailed), match="1 of 3 parameters differ"):
+    with pytest.raises(mpiddl.ConfigurationError, match="1 of 3 parameters differ"):
         train(comm, "bsp / allreduce", weights(SHORT), nudge)
 
 

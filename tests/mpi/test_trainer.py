@@ -238,9 +238,8 @@ def test_memory_does_not_grow_with_the_steps(comm, cell):
 
 @pytest.mark.mpi(min_size=2)
 @pytest.mark.enough(3)
-@pytest.mark.filterwarnings("error:the replicas")
 @pytest.mark.parametrize("variant", ["bsp / allreduce:auto", "ssp:2 / allreduce"])
-def test_parameters_changed_on_one_rank_are_reported(comm, variant):
+def test_parameters_changed_on_one_rank_are_refused_on_all(comm, variant):
     def train():
         for _ in range(100):
             t.step(t.params - comm.rank)
@@ -249,7 +248,23 @@ def test_parameters_changed_on_one_rank_are_reported(comm, variant):
     t = mpiddl.Trainer(np.zeros(20_000), f"{variant} / identity / whole / sgd:1e-4")
     train()
     t.params[7] -= comm.rank == 1
-    with pytest.warns(UserWarning, match="after step 200: .* params on 1 of the other ranks"):
+    with pytest.raises(ConfigurationError, match=r"step 200: .* params on 1 of the other ranks"), t:
         train()
-    with pytest.warns(UserWarning, match=r"in close\(\).* rounding"):  # the other possible cause
-        t.close()
+    assert t.params[0] > 0
+
+
+def test_replicas_that_differ_are_saved_and_closed_before_the_error(comm, folder):
+    trainer = mpiddl.Trainer(np.zeros(2), "ssp:1 / allreduce / sgd:1")
+    trainer.params[0] = comm.rank
+    trainer.step(np.ones(2))
+    with pytest.raises(ConfigurationError, match=r"differ in save\(\)"):
+        trainer.save(folder)
+    with pytest.raises(ConfigurationError, match=r"differ in close\(\)"):
+        trainer.close()
+    assert trainer.params.tolist() == [comm.rank - 1, -1]
+
+    with mpiddl.Trainer(np.ones(2), "ssp:1 / allreduce / sgd:1") as resumed:
+        resumed.load(folder)
+        assert resumed.params.tolist() == [comm.rank, 0]
+        resumed.params[0] = 0
+        resumed.save(folder)

@@ -85,3 +85,15 @@ def test_the_errors_of_many_steps_may_add_up():
         new = shifted(new, [shift, -shift])
     assert exceeds_rounding(new, old)
     assert not exceeds_rounding(new, old, steps=5000)
+
+
+@pytest.mark.parametrize("steps", [100, 5000])
+def test_half_precision_has_larger_errors_which_hide_no_other_weights(steps):
+    old = weights(0.05, np.float16, size=2000)
+    new = old.copy()
+    for shift in 0.05 * np.random.default_rng(1).normal(size=(steps, old.size)):
+        new = shifted(new, [shift.astype(np.float16), -shift.astype(np.float16)])
+    new, old = new.astype(np.float32), old.astype(np.float32)
+    assert exceeds_rounding(new, old, steps)
+    assert not exceeds_rounding(new, old, steps, ["float16"])
+    assert exceeds_rounding(old[::-1], old, steps, ["float16"])
