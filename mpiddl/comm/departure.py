@@ -20,7 +20,6 @@ from mpiddl.errors import PeerFailed
 LEFT, AGREED, GAVE_UP, END = range(TAGS_PER_BUCKET - 4, TAGS_PER_BUCKET)
 DEPARTURE = LEFT - 1  # the tag of a `_Departure`
 EXIT = "its exit"
-EXIT_PATIENCE = 5.0  # seconds for a rank that exits, since its exit handlers may yet make a call
 MAX_FAILURE_CHARACTERS = 500  # nobody may receive a departure, so MPI must be able to buffer it
 POLL_INTERVAL = 1e-4  # seconds
 
@@ -35,9 +34,9 @@ class _Departure(NamedTuple):
 class Departures:
     """Knows what the ranks of `raw` do after their training has failed.
 
-    An exception can make such a rank skip a collective call in which the others wait. It may make
-    up for that with an all-reduce elsewhere in the script. Only a call of another kind, or its
-    exit, proves that it has not. A group is a set of ranks of COMM_WORLD.
+    An exception can make such a rank skip a collective call in which the others wait. If its next
+    call is an all-reduce, that finds the difference; see runtime/failures.py. This class finds a
+    call of another kind, or an exit. A group is a set of ranks of COMM_WORLD.
     """
 
     def __init__(self, raw: MPI.Intracomm, world_ranks: Sequence[int]) -> None:
@@ -62,24 +61,18 @@ class Departures:
         self.announce(failure, EXIT, frozenset())
         self.is_comparable = False  # exit handlers may yet make calls, on all ranks
 
-    def check(self, call: str, group: frozenset[int], waited: float) -> None:
-        """Raise PeerFailed if a rank of `group` is known to have skipped the current `call`.
-
-        This rank has `waited` in it for so many seconds.
-        """
+    def check(self, call: str, group: frozenset[int]) -> None:
+        """Raise PeerFailed if a rank of `group` is known to have skipped the current `call`."""
         while message := try_receive(self._raw, DEPARTURE):
             rank, departure = message
             self._departed[rank] = departure
 
         for rank, departure in self._departed.items():
-            if departure.call == EXIT and waited < EXIT_PATIENCE:
-                continue
             if self.is_comparable and self._has_skipped(rank, call, group):
                 raise PeerFailed(
                     f"{call} waits for rank {rank}, which has gone on to {departure.call} after "
-                    f"a failure: {departure.failure}. It has skipped a call, so all-reduces since "
-                    "then may have mixed different values. Make the same calls on all ranks, "
-                    "also after an exception"
+                    f"a failure: {departure.failure}. Make the same calls on all ranks, also "
+                    "after an exception"
                 )
 
     def _has_skipped(self, rank: int, call: str, group: frozenset[int]) -> bool:

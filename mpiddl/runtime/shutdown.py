@@ -97,9 +97,11 @@ def _close_all() -> None:
             end_job(error)
 
 
-def end_job(error: MpiddlError) -> None:
-    """Print `error`, and end the job if it has several ranks."""
+def end_job(error: MpiddlError, comm: Any = None) -> None:
+    """Print `error`, and end the job if `comm` or a session has several ranks."""
     sys.stderr.write(f"mpiddl: error: {error}\n")  # at once, so that ranks' lines do not mix
+    if comm is not None:
+        _abort_ranks(comm, error)
     _abort(error)
 
 

@@ -28,37 +28,98 @@ variant, earlier_calls, afterwards = sys.argv[1:]
 for _ in range(int(earlier_calls)):
     mpiddl.allreduce(0.0, collective="auto")  # later calls wait in shared memory
 
-failures = None
 with suppress(mpiddl.Diverged), mpiddl.Trainer(np.ones(4), variant) as trainer:
     trainer.step(trainer.params)
     MPI.COMM_WORLD.Barrier()
     if trainer.rank == 0:
         trainer.step(np.nan * trainer.params)
-    failures = mpiddl.allreduce(0.0, op="sum", collective="auto")
+    mpiddl.allreduce(0.0, op="sum", collective="auto")
 
-if afterwards == "allreduce" or (afterwards == "make up" and failures is None):
-    failures = mpiddl.allreduce(1.0, op="sum", collective="auto")
-if afterwards in ("trainer", "make up"):
+if afterwards == "trainer":
     mpiddl.Trainer(np.ones(4), variant).close()
-print(f"failures {failures}", flush=True)
 """
 
-# Rank 0 exits after the failure, and joins the other rank's all-reduce from an exit handler.
-REPORT_AT_EXIT = """
-import atexit, time
+# Rank 0 diverges within a round. Each call has its own value, so that a mix of two calls shows.
+AFTER_A_FAILURE = """
+import atexit
 from contextlib import suppress
-import numpy as np, mpiddl
+import numpy as np
 from mpi4py import MPI
-def report():
-    print(f"sum {mpiddl.allreduce(1.0, op='sum')}", flush=True)
-if MPI.COMM_WORLD.rank == 0:
-    atexit.register(report)
-    atexit.register(time.sleep, 0.2)
-with suppress(mpiddl.Diverged), mpiddl.Trainer(np.ones(4), "local:4 / allreduce") as trainer:
-    MPI.COMM_WORLD.Barrier()
-    if trainer.rank == 0:
+import mpiddl
+
+world = MPI.COMM_WORLD
+
+def mean(value, collective="halving_doubling"):
+    result = mpiddl.allreduce(float(value), collective=collective)
+    print("right" if result == value else "mixed", flush=True)
+
+def trainer(comm=world):
+    return mpiddl.Trainer(np.ones(4), "local:8 / allreduce / sgd:0.1", comm)
+
+def fail(trainer, comm=world):
+    trainer.step(trainer.params)
+    comm.Barrier()
+    if world.rank == 0:
         trainer.step(np.nan * trainer.params)
-    report()
+
+pair = world.Split(world.rank // 2)
+"""
+DIFFERENT_FAILURES = {
+    "skipped call": """
+with suppress(mpiddl.Diverged):  # would catch an exception of the second call
+    with suppress(mpiddl.Diverged), trainer() as training:
+        fail(training)
+        mean(1)
+    mean(100)
+mean(7)
+""",
+    "in shared memory, with a rank of another trainer": """
+mean(0, "auto")
+with suppress(mpiddl.Diverged), trainer(pair) as training:
+    fail(training, pair)
+    mean(1, "auto")
+mean(100, "auto")
+""",
+    "shared gradient": """
+gradient = mpiddl.SharedGradient(1)
+with suppress(mpiddl.Diverged), trainer() as training:
+    fail(training)
+    gradient.allreduce()
+    print("mixed", flush=True)
+gradient.allreduce()
+""",
+    "the others have closed": """
+def close_and_raise():
+    close()
+    raise mpiddl.Diverged("a non-finite gradient")
+with suppress(mpiddl.Diverged):
+    with trainer() as training:
+        close = training._comm.close
+        if world.rank == 0:
+            training._comm.close = close_and_raise
+    mean(1)
+mean(100)
+""",
+}
+SAME_FAILURES = """
+atexit.register(mean, 0)
+for comm in world, pair:
+    with suppress(mpiddl.Diverged), trainer(comm) as training:
+        fail(training, comm)
+    mean(1)
+
+    training = trainer(comm)  # without a block, it stays open after its failure
+    with suppress(mpiddl.Diverged):
+        fail(training, comm)
+        training.close()
+    mean(2)
+    mean(3, "auto")
+    mean(4, "auto")
+
+try:
+    mpiddl.allreduce(np.ones(1 + world.rank), collective="auto")
+except mpiddl.ConfigurationError:
+    mean(5)
 """
 
 # Rank 1 steps while rank 0 is in its first reduction on the world, and then holds the GIL.
@@ -165,7 +226,6 @@ def test_a_deadlock_in_an_allreduce_ends_the_job():
     ("variant", "earlier_calls", "afterwards"),
     [
         ("local:4 / allreduce", "0", "trainer"),
-        ("local:4 / allreduce", "1", "allreduce"),
         ("asp / ps", "1", "exit"),
     ],
 )
@@ -178,16 +238,19 @@ def test_an_allreduce_that_a_failed_rank_has_skipped_ends_the_job(
     assert "non-finite gradient" in job.err, job.all
 
 
-def test_a_failed_rank_can_make_up_for_the_allreduce_that_it_has_skipped():
-    job = launch(2, ["-c", SKIPPED_ALLREDUCE, "local:4 / allreduce", "0", "make up"])
-    assert job.code == 0, job.all
-    assert job.out.count("failures 1.0") == 2, job.all
+@pytest.mark.parametrize("case", DIFFERENT_FAILURES)
+def test_ranks_that_have_seen_different_failures_end_the_job_in_an_allreduce(case):
+    job = launch(3, ["-c", AFTER_A_FAILURE + DIFFERENT_FAILURES[case]])
+    assert "mixed" not in job.out, job.all
+    assert job.code == 1, job.all
+    assert "rank 0 may be in another call" in job.err, job.all
+    assert "non-finite gradient" in job.err, job.all
 
 
-def test_an_exit_handler_can_make_up_for_a_skipped_allreduce():
-    job = launch(2, ["-c", REPORT_AT_EXIT])
+def test_an_allreduce_works_after_a_failure_that_all_ranks_of_the_trainer_have_seen():
+    job = launch(3, ["-c", AFTER_A_FAILURE + SAME_FAILURES])
     assert job.code == 0, job.all
-    assert job.out.count("sum 2.0") == 2, job.all
+    assert job.out.count("right") == 3 * 10, job.all
 
 
 def test_the_world_is_prepared_and_a_held_gil_is_explained(tmp_path):
