@@ -8,7 +8,7 @@ import numpy as np
 
 from bench.inputs.arff import ArffTable
 from mpiddl.arrays import Array
-from mpiddl.inputs.errors import file_error, quoted, quoted_list
+from mpiddl.inputs.errors import UNDECODED, file_error, quoted, quoted_list
 from mpiddl.inputs.tables import Table, is_missing, is_numeric, normalized
 
 MISSING_MODES = ("drop", "fill")
@@ -18,6 +18,9 @@ NUMBER_LIKE = re.compile(  # an amount, a date, or a number with a unit
     r"[-+(\u2212]?[$\u00a3\u20ac]?\s*\d[\d\s.,:/T-]*([%)$\u00a3\u20ac]|(\s|[.,]\d+)[^\W\d]{1,3})?"
 )
 RANGE = re.compile(r"\d+-\d+")  # an age group, unlike a date
+LONE_BYTE = re.compile(  # one that was not decoded, such as a currency or a non-breaking space
+    rf"(?<!{UNDECODED.pattern}){UNDECODED.pattern}(?!\\x)"
+)
 IDENTIFIER_NAME = re.compile(r"(.* )?id|index|#|unnamed: \d+")
 LABEL_NAME = re.compile(r"labels?|class|targets?")  # not y, which is often a coordinate
 MAX_LISTED = 5  # columns in one message
@@ -57,6 +60,7 @@ def is_text(table: Table, column: int) -> bool:
 
 
 def _looks_like_number(cell: str) -> bool:
+    cell = LONE_BYTE.sub("", cell)
     return is_numeric(cell) or bool(NUMBER_LIKE.fullmatch(cell) and not RANGE.fullmatch(cell))
 
 

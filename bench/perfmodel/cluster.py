@@ -317,9 +317,10 @@ def read(path: Path) -> Cluster:
     """Read a cluster from the TOML file `path`."""
     import tomllib  # needed on one rank only
 
+    from mpiddl.inputs.fields import with_valid_escapes
     from mpiddl.inputs.tables import read_text
 
-    text = read_text(path, MAX_FILE_BYTES)
+    text = with_valid_escapes(read_text(path, MAX_FILE_BYTES))
     check_size(path, text.count("."), 2_000, "dots")  # tomllib is quadratic in a dotted key
 
     # Not TOML, but unambiguous: Python's booleans and non-breaking spaces.

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from mpiddl.inputs.errors import check_size, file_error, quoted, quoted_list
+from mpiddl.inputs.errors import UNDECODED, check_size, file_error, quoted, quoted_list
 
 MAX_JSON_VALUES = 5_000_000  # an empty object takes 3 bytes in a file and 72 in memory
 TIME_UNITS = {  # in seconds
@@ -47,6 +47,11 @@ def match_fields(
     return positions
 
 
+def with_valid_escapes(text: str) -> str:
+    r"""Double the backslash of each undecoded byte, since JSON and TOML lack ``\xe9``."""
+    return re.sub(rf"{UNDECODED.pattern}(?<!\\.{{4}})", r"\\\g<0>", text)
+
+
 def parse_json(path: Path, text: str) -> Any:
     """Parse JSON with comment lines; ConfigurationError if malformed or a key has two values."""
     check_size(path, sum(map(text.count, ",[{")), MAX_JSON_VALUES, "JSON values")
@@ -58,8 +63,9 @@ def parse_json(path: Path, text: str) -> Any:
             raise file_error(path, None, f"the key {quoted(key)} occurs twice", "Remove one")
         return found
 
+    text = re.sub(r"(?m)^[ \t]*(#|//|```).*", "", text)
     try:
-        return json.loads(re.sub(r"(?m)^[ \t]*(#|//|```).*", "", text), object_pairs_hook=unique)
+        return json.loads(with_valid_escapes(text), object_pairs_hook=unique)
     except (ValueError, RecursionError) as error:
         cause = f"the JSON cannot be read ({getattr(error, 'msg', error)})"
         raise file_error(path, getattr(error, "lineno", None), cause, "Correct it") from error

@@ -3,15 +3,15 @@
     table = parse_table(path, read_text(path, max_bytes), max_rows=..., max_cells=...)
     values = table.numbers(table.column("loss"))
 
-Encoding, line ends, separator, decimal mark, header and index columns are detected. Anything
+Text is Unicode. The separator, decimal mark, header and index columns are detected. Anything
 skipped that could have been data gets a notice; anything ambiguous raises ConfigurationError.
 """
 
 import bz2
-import codecs
 import csv
 import gzip
 import io
+import json
 import lzma
 import re
 import unicodedata
@@ -22,19 +22,27 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
-from itertools import compress, islice, product
+from itertools import chain, compress, islice, pairwise, product
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.errors import check_size, file_error, quoted, quoted_list
+from mpiddl.inputs.errors import (
+    SAVE_AS_UTF8,
+    UNDECODED,
+    check_size,
+    file_error,
+    quoted,
+    quoted_list,
+)
 from mpiddl.inputs.fields import field_key
 
 Array: TypeAlias = Any
 
 SAMPLE_LINES = 100  # from which the format is detected
+SAMPLE_CELLS = 20  # of each of them
 MAX_LINE = 1_000_000  # characters
 MAX_COLUMNS = 100_000
 SEPARATORS = "\t;|, "  # the comma comes late because it is also a decimal mark
@@ -51,10 +59,6 @@ NUMBER = {  # by decimal mark
     )
     for mark, group in ((".", ","), (",", "."))
 }
-NOT_TEXT = re.compile(
-    "[\x01-\x06\x0e-\x19\ufffd]"
-)  # codes that no terminal gets, and invalid UTF-8
-MAX_NOT_TEXT = 0.05  # their share in a text, such as one with accents in Windows-1252
 OPENERS: dict[str, Callable[..., Any]] = {".gz": gzip.open, ".bz2": bz2.open, ".xz": lzma.open}
 
 
@@ -86,44 +90,15 @@ def read_bytes(path: Path, max_bytes: int) -> bytes:
     raise file_error(path, None, cause, "Use a smaller file")
 
 
-def _encodings(data: bytes) -> tuple[str, ...]:
-    if data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
-        return ("utf-32",)
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return ("utf-16",)
-    for encoding, high_bytes in (("utf-16-le", data[1:400:2]), ("utf-16-be", data[:400:2])):
-        if 2 * high_bytes.count(0) > len(high_bytes):
-            return (encoding,)
-    return "utf-8-sig", "cp1252", "latin-1"
-
-
-def _is_text_with_zeros(data: bytes) -> bool:
-    """Whether `data` would be UTF-8 text, or nearly so, without its zero bytes."""
-    if 0 not in data or data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return False
-    sample = data.replace(b"\0", b"")[:MAX_LINE].decode(errors="replace")
-    return len(NOT_TEXT.findall(sample)) < MAX_NOT_TEXT * len(sample)
-
-
 def decode(path: Path, data: bytes) -> str:
-    """Return UTF-8, UTF-16, UTF-32 or Windows-1252 `data` as text with Unix line ends."""
-    for encoding in _encodings(data):
-        with suppress(UnicodeDecodeError):
-            text = data.decode(encoding)
-            if "\0" not in text:
-                # One at a time: a chain of calls would keep a third copy of a large text.
-                text = text.replace("\ufeff", "")
-                text = text.removesuffix("\x1a")
-                text = text.replace("\r\n", "\n")
-                return text.replace("\r", "\n")
-
-    if _is_text_with_zeros(data):
-        before = data[: data.index(0)]
-        line = max(before.count(b"\n"), before.count(b"\r")) + 1
-        cause = "the text has zero bytes, as a crash or several writers leave them"
-        remedy = "Check that nothing is lost there, and remove them with tr -d '\\0'"
+    r"""Return UTF-8, UTF-16 or UTF-32 as text with Unix line ends; other bytes become ``\xe9``."""
+    text = io.TextIOWrapper(io.BytesIO(data), json.detect_encoding(data), "backslashreplace").read()
+    if "\0" in text:
+        line = text.count("\n", 0, text.index("\0")) + 1
+        cause = "this is not a text file, or a crash or several writers left zero bytes in it"
+        remedy = "Export it as UTF-8, or see that nothing is lost and remove them with tr -d '\\0'"
         raise file_error(path, line, cause, remedy)
-    raise file_error(path, None, "this is not a text file", "Export it as UTF-8 text, such as CSV")
+    return text.replace("\ufeff", "").removesuffix("\x1a")  # left by cat, and by DOS's copy
 
 
 def read_text(path: Path, max_bytes: int) -> str:
@@ -240,6 +215,8 @@ class Table:
         cause = f"{len(found)} columns are named" if found else "there is no column"
         names = f" or a name: {quoted_list(self.header)}" if self.header and not found else ""
         remedy = f"Give a number from 1 to {width}{names}"
+        if not found and any(map(UNDECODED.search, self.header or self.cells[:1].ravel())):
+            remedy = f"{remedy}. {SAVE_AS_UTF8}"
         raise file_error(self.path, None, f"{cause} {quoted(key)}", remedy)
 
     def is_index(self, column: int) -> bool:
@@ -371,29 +348,67 @@ def _records(path: Path, lines: Sequence[TextLine], separator: str) -> Iterator[
         raise file_error(path, lines[start].number, str(error), "Check the quotes") from error
 
 
-def _is_plain_grid(lines: Sequence[TextLine]) -> bool:
-    """Whether the lines have equally many plain numbers, between any mix of spaces and tabs."""
-    texts = [line.text for line in lines[:SAMPLE_LINES]]
-    widths = {len(text.split()) for text in texts}
-    return len(widths) == 1 and all(re.fullmatch(r"[-+.\deE\s]+", text) for text in texts)
+def find_separator(
+    lines: Sequence[str], *, numbers_only: bool = False, one_column: bool = False
+) -> str:
+    """Return the separator that splits most rows, and the header into as many cells.
 
-
-def _separator(lines: Sequence[TextLine]) -> str:
-    """Return the first separator that most lines contain outside quotes."""
-    texts = [re.sub(r'"[^"]*"', "_", line.text).strip() for line in lines[:SAMPLE_LINES]]
-    lines_with = {mark: sum(mark in text for text in texts) for mark in SEPARATORS}
-    found = next((mark for mark in SEPARATORS if 2 * lines_with[mark] > len(texts)), None)
-
-    def numeric_rows(separator: str | None) -> int:
-        rows = ([cell.strip() for cell in text.split(separator)[:20]] for text in texts)
-        return sum(len(row) > 1 and not any(map(_is_text, row)) for row in rows)
-
-    # Spaces mixed with tabs, or between numbers with decimal commas.
-    if found in ("\t", ",", None):
-        spaced = numeric_rows(None)
-        if 2 * spaced > len(texts) and spaced > numeric_rows(found or ","):
+    If several or none fit the header, take the one that gives numbers, and then the first of
+    SEPARATORS. With `numbers_only`, any white space parts the numbers of a grid. With `one_column`,
+    the comma in rows such as 0,25 is a decimal mark, unless the header has one too.
+    """
+    texts = [re.sub(r'"[^"]*"', "_", line).strip(" ") for line in lines[:SAMPLE_LINES]]
+    if numbers_only and len({len(text.split()) for text in texts}) == 1:
+        if all(re.fullmatch(r"[-+.\deE\s]+", text) for text in texts):
             return " "
-    return found or ","
+
+    start = _first_row(texts)
+    header, rows = "".join(texts[start - 1 : start]), texts[start:]
+    if one_column and all(is_numeric(row) and len(row.split()) == 1 for row in rows):
+        if "," not in header or not all("," in row for row in rows):
+            return ";"
+    if not any(", " in row for row in rows):
+        header = header.replace(", ", " ")  # the comma of a title
+
+    cells = {mark: [_split(row, mark) for row in rows] for mark in SEPARATORS}
+    marks = [mark for mark in SEPARATORS if _is_majority([len(row) > 1 for row in cells[mark]])]
+    numbers = {
+        mark: [[*filter(is_numeric, row[:SAMPLE_CELLS])] for row in cells[mark]] for mark in marks
+    }
+    best_for_numbers = max(marks, key=lambda x: len("".join(chain(*numbers[x]))), default=None)
+
+    def fit(mark: str) -> tuple[bool, bool, bool]:
+        width = Counter(map(len, cells[mark])).most_common(1)[0][0]
+        may_be_title = mark == " " and (best_for_numbers != " " or "\t" in marks)  # it has spaces
+        return (
+            len(_split(header, mark)) == width and not may_be_title,
+            _is_majority([not any(map(_is_text, row[:SAMPLE_CELLS])) for row in cells[mark]]),
+            _is_majority([*map(bool, numbers[mark])]),
+        )
+
+    return max(marks, key=fit, default=",")
+
+
+def _split(text: str, mark: str) -> list[str]:
+    """Split a line without quotes. Spaces beside another separator are padding."""
+    if mark != " ":
+        return [cell.strip() for cell in text.split(mark)]
+    return [text] if re.search(r"[,;|]\s|\s[,;|]", text) else text.split()
+
+
+def _first_row(texts: Sequence[str]) -> int:
+    """Return the first of two lines in a row that hold numbers. Without any, it is the second."""
+    cells = (re.split(r"[\t;|,]", text)[:SAMPLE_CELLS] for text in texts)
+    has_number = [
+        any(is_numeric(x.strip()) for x in row) or any(map(is_numeric, row[0].split()[:1]))
+        for row in cells
+    ]
+    pairs = pairwise([*has_number, True])
+    return next((k for k, pair in enumerate(pairs) if all(pair)), int(len(texts) > 1))
+
+
+def _is_majority(flags: Sequence[bool]) -> bool:
+    return 2 * sum(flags) > len(flags)
 
 
 def _title_rows(sample: Sequence[_Record], width: int) -> int:
@@ -461,10 +476,10 @@ def parse_table(
     max_rows: int,
     max_cells: int,
     names: Collection[str] = (),
-    separator: str | None = None,
+    one_column: bool = False,
     numeric_header: bool = True,
 ) -> Table:
-    """Split the text of a file into a table; the `separator` is detected unless it is given.
+    """Split the text of a file into a table; `one_column` is that of `find_separator`.
 
     Raises ConfigurationError if there is no data or too much, or a row has surplus cells. Short
     rows are padded with empty cells, which `Table.texts` and `Table.numbers` report as missing.
@@ -477,9 +492,9 @@ def parse_table(
     if lines and (hint := re.fullmatch(r'"?sep=([\t;|, :])"?\s*', lines[0].text)):  # for Excel
         separator = hint[1]
         lines = lines[1:]
-    elif not numeric_header and _is_plain_grid(lines):
-        separator = " "
-    separator = separator or _separator(lines)
+    else:
+        first = [line.text for line in lines[:SAMPLE_LINES]]
+        separator = find_separator(first, numbers_only=not numeric_header, one_column=one_column)
     sample = list(islice(_records(path, lines, separator), SAMPLE_LINES))
     if not sample:
         raise _no_rows(path)
@@ -522,8 +537,8 @@ def parse_named_table(
 ) -> Table:
     """Split the text of a file that must have a header; see `parse_table`.
 
-    The header is the line with the most names among `keys`, as `fields.field_key` writes them, and
-    it determines the separator. If there is none, the error ends with `remedy`.
+    The header is the line with the most names among `keys`, as `fields.field_key` writes them.
+    If there is none, the error ends with `remedy`.
     """
     lines, comments = split_lines(path, text, max_rows)
 
@@ -538,11 +553,13 @@ def parse_named_table(
     else:
         line = lines[0].number if lines else None
         raise file_error(path, line, "there is no header with the expected names", remedy)
-    (number, names), separator = best
-    header = next(_records(path, [TextLine(number, names.lstrip("#%/ "))], separator)).cells
+    (number, names), _ = best
+    names = names.lstrip("#%/ ")
+    rows = [line for line in lines if line.number > number and line.text.strip("-=|:+ \t")]
+    separator = find_separator([names, *(row.text for row in rows[:SAMPLE_LINES])])
+    header = next(_records(path, [TextLine(number, names)], separator)).cells
     titles = [line for line in lines if line.number < number and "sep=" not in line.text[:5]]
     notices = _title_notices(_records(path, titles, separator))
-    rows = [line for line in lines if line.number > number and line.text.strip("-=|:+ \t")]
     for comment in (line for line in comments if line.number > number):
         if comment.text.count(separator) >= len(header) - 1:
             if re.match(r"%\w|#\d|//?\w+/", comment.text):  # a name such as %conv1 or #1

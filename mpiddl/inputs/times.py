@@ -93,7 +93,7 @@ def read_times(path: Path, data: bytes) -> LayerTimes:
         max_rows=MAX_ROWS,
         max_cells=20 * MAX_ROWS,
         names=(*BACKWARD_KEYS, "seconds", "time"),
-        separator=_separator(path, text),
+        one_column=True,
         numeric_header=False,
     )
     notify(path, *table.notices)
@@ -113,25 +113,6 @@ def _uncommented_header(text: str) -> str:
         if several_rows and len(cells) == width and has_time_key:
             return f"{names}\n{rest}"
     return text
-
-
-def _separator(path: Path, text: str) -> str | None:
-    """Return a separator that keeps the decimal commas of a single column; None to detect one."""
-    lines = tables.split_lines(path, text, MAX_ROWS)[0]
-    cells = [line.text.strip() for line in lines]
-    first = next((k for k, cell in enumerate(cells) if tables.is_numeric(cell)), len(cells))
-    numbers = cells[first:]
-
-    if not numbers or not all(tables.is_numeric(c) and len(c.split()) == 1 for c in numbers):
-        return None
-    if first and "," in cells[first - 1] and all("," in cell for cell in numbers):
-        return None  # the header has two columns
-
-    before_comma = [cell.partition(",")[0] for cell in numbers]
-    if all("," in cell for cell in numbers) and _are_row_numbers(before_comma):
-        cause = "the comma may mark decimals or follow a row number"
-        raise file_error(path, lines[first].number, cause, "Use decimal points")
-    return ";"
 
 
 def _are_row_numbers(cells: list[str]) -> bool:
@@ -192,6 +173,11 @@ def _row_units(table: Table, column: int, header_unit: float | None) -> Array:
 def _from_table(table: Table, text: str) -> LayerTimes:
     path = table.path
     rows, width = table.cells.shape
+    before_comma = [cell.rpartition(",")[0] for cell in table.cells[:, 0]]
+    if width == 1 and _are_row_numbers(before_comma):
+        cause = "the comma may mark decimals or follow a row number"
+        raise file_error(path, table.lines[0], cause, "Use decimal points")
+
     numeric = [j for j in range(width) if any(map(tables.is_numeric, table.cells[:, j]))]
     if rows == 1 and len(numeric) == width and not table.header:
         values = np.concatenate([table.numbers(j) for j in numeric])

@@ -90,9 +90,28 @@ def test_compressed_files_are_read(read):
 @pytest.mark.parametrize("label", ["größe", " GRÖSSE", "1", "-3"])
 @pytest.mark.parametrize("header", ["größe,b,c\n", "# größe,b,c\n"])
 def test_the_label_is_selected_by_name_or_number(read, header, label):
-    data = read((header + NUMERIC).encode("cp1252"), label=label, loss="least_squares")
+    data = read(header + NUMERIC, label=label, loss="least_squares")
     assert_array_equal(data.labels, X[:, 0])
     assert_array_equal(data.features, np.column_stack((X[:, 1], 8 * Y - 1)))
+
+
+@pytest.mark.parametrize(
+    ("encoding", "name"), [("cp1252", "größe"), ("cp1251", "рост"), ("shift_jis", "ポイント")]
+)
+def test_another_code_page_gives_its_numbers_but_not_its_names(read, encoding, name):
+    content = (f"{name},b,y\n" + BODY.replace("yes", name).replace("no", 2 * name)).encode(encoding)
+    assert_array_equal(read(content).features, X)
+    with pytest.raises(ConfigurationError, match="as UTF-8"):
+        read(content, label=name)
+    with pytest.raises(ConfigurationError, match=r"no column(?!.*UTF-8)"):
+        read(CSV, label="c")
+
+
+@pytest.mark.parametrize("form", ["{}\xa0000", "{} €"])
+def test_numbers_with_a_byte_of_another_code_page_are_no_categories(read, form):
+    rows = "".join(f"{form.format(k + 1)};{k};{k % 2}\n" for k in range(8))
+    with pytest.raises(ConfigurationError, match="as UTF-8"):
+        read(f"a;b;y\n{rows}".encode("cp1252"))
 
 
 ERRORS = [

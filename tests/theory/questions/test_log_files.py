@@ -149,6 +149,28 @@ def test_zero_bytes_are_refused_with_their_line(line, tmp_path):
         read_log([tmp_path / "job.log"])
 
 
+@pytest.mark.parametrize(
+    "line", ['{{"step": {}, "loss": {}, "run_name": "é"}}', "étape: step {} loss {}", "{},{},é"]
+)
+def test_bytes_that_are_not_utf8_leave_the_numbers(line, tmp_path):
+    header = "step,loss,modèle\n" * line.endswith("é")
+    text = header + "".join(line.format(*point) + "\n" for point in POINTS)
+    path = tmp_path / "run.log"
+    for data in text.encode(), (text + "# é").encode()[:-1], text.encode("cp1252"):
+        path.write_bytes(data)
+        assert points(read_log([path])) == [POINTS]
+
+    for options in {"columns": {"loss": "coût"}}, {"where": {"modèle": "a"}}:
+        with pytest.raises(InputError, match="as UTF-8"):
+            read_log([path], **options)
+
+
+@pytest.mark.parametrize("step", ["step", "iter"])
+def test_a_variant_in_a_cell_is_not_split(step, read):
+    rows = [(*point, "sgd:0.1@step:100;factor=0.9") for point in POINTS]
+    assert points(read(csv(f"{step},loss,variant", rows))) == [POINTS]
+
+
 def test_seeds_and_files_separate_runs(tmp_path):
     rows = "step,seed,loss\n0,run a,4\n0,run b,3\n1,run\u00a0a,2\n1,run b,1\n"
     (tmp_path / "two.csv").write_text(rows, "utf-8")

@@ -21,7 +21,7 @@ from functools import lru_cache
 from itertools import compress
 from typing import NamedTuple
 
-from mpiddl.inputs.tables import SAMPLE_LINES, is_numeric
+from mpiddl.inputs.tables import SAMPLE_LINES, find_separator, is_numeric
 from theory.questions.logs.cells import THOUSANDS
 from theory.questions.logs.names import QUANTITIES, is_counter
 from theory.questions.logs.phrases import NOT_DATA, NUMBER
@@ -147,9 +147,10 @@ def shortest_key(number: Number, lines: Sequence[str], has_columns: bool) -> str
 
 def is_delimited(lines: Sequence[str]) -> bool:
     """Whether most cells with digits, between commas, semicolons or bars, are bare numbers."""
-    rows = [re.split("[,;|]", line) for line in lines[:SAMPLE_LINES]]
+    separator = find_separator(lines)
+    rows = [line.split(separator) for line in lines[:SAMPLE_LINES] if separator in line]
     cells = [cell.strip(' \t"') for row in rows for cell in row if re.search(r"\d", cell)]
-    has_separators = 2 * sum(len(row) > 1 for row in rows) > len(rows)
+    has_separators = not separator.isspace() and 2 * len(rows) > len(lines[:SAMPLE_LINES])
     return has_separators and 2 * sum(map(is_numeric, cells)) > len(cells)
 
 

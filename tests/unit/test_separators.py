@@ -1,0 +1,52 @@
+"""The separator fits the header and the rows, whatever the cells hold."""
+
+import csv
+import io
+from pathlib import Path
+
+import pytest
+
+from mpiddl.inputs.tables import SEPARATORS, parse_table
+
+
+def parsed(text):
+    table = parse_table(Path("table"), text, max_rows=100, max_cells=1000)
+    return list(table.header), table.cells.tolist()
+
+
+@pytest.mark.parametrize("title", ["", "Patients\n", "Patients, May; 2020\n"])
+@pytest.mark.parametrize("has_header", [True, False])
+@pytest.mark.parametrize("separator", SEPARATORS)
+def test_another_mark_in_every_row_changes_nothing(separator, has_header, title):
+    header = ["age", "dose", "weight", "finding"] * has_header
+    for cell in "lesion; grows", "Action|Comedy", "a, b", "a;b|c,d e":
+        rows = [[f"{k}0", "1.5", f"{k}", cell] for k in range(1, 6)]
+        text = io.StringIO()
+        csv.writer(text, delimiter=separator, lineterminator="\n").writerows([header, *rows])
+
+        assert parsed(title * has_header + text.getvalue()) == (header, rows)
+
+
+@pytest.mark.parametrize("header", ["", "x;y\n", "Times, Monday\n", "Times, Monday\nx, in m;y\n"])
+@pytest.mark.parametrize("separator", ";\t|")
+@pytest.mark.parametrize("row", [["1,5", "2"], ["a", "0,5"], ["1,5", "2,5"]])
+def test_decimal_commas_part_no_cells(row, separator, header):
+    header = header.replace(";", separator)
+    _, rows = parsed(header + f"{separator.join(row)}\n" * 5)
+    assert rows[-5:] == [row] * 5
+
+
+def test_aligned_columns_may_have_text_and_decimal_commas():
+    assert parsed("name  ms\n" + "conv  0,5\n" * 3) == (["name", "ms"], [["conv", "0,5"]] * 3)
+
+
+def test_a_table_of_text_is_split_as_its_header():
+    assert parsed("a,b\n" + "x,p;q\n" * 3) == (["a", "b"], [["x", "p;q"]] * 3)
+
+
+@pytest.mark.parametrize("separator", ",;\t|")
+def test_the_words_of_a_title_are_no_header(separator):
+    assert (
+        parsed("My run\n" + f"conv 1{separator}5{separator}6\n" * 3)[1]
+        == [["conv 1", "5", "6"]] * 3
+    )
