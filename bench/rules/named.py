@@ -15,6 +15,7 @@ from mpiddl.recipes import recipes
 from mpiddl.registry import fold_name
 from mpiddl.rules.runtime.isolation import RuleFunction
 from mpiddl.rules.runtime.names import SHIPPED, function_of
+from mpiddl.short_names import NAMED_VARIANTS
 from mpiddl.spelling import part_position
 from mpiddl.variant import Variant
 
@@ -42,13 +43,13 @@ class NamedRule(NamedTuple):
 
 
 def names_variant(text: str) -> bool:
-    """Return whether a text starts like a recipe or a variant string, and spells no rule."""
+    """Return whether a text names a variant or starts like one, and spells no rule."""
     if fold_name(text) in map(fold_name, SHIPPED) or text.endswith(".py"):
         return False
     prefix = re.split("[:/]", text)[0].strip()
     if prefix.lower() == "recipe" or " / " in text or recipes.resolve(prefix):
         return True
-    return part_position(text.partition("/")[0]) is not None
+    return text in NAMED_VARIANTS or part_position(text.partition("/")[0]) is not None
 
 
 def shipped_name(name: str, graph: str, compressor: str) -> NamedRule:

@@ -105,7 +105,7 @@ def test_a_wrong_name_is_answered_with_what_takes_it(text, entry, answer):
     [
         ("Local-SGD", "did you mean 'local_sgd'"),
         ("slowmoo", "did you mean 'slowmo'"),
-        ("local-4", "bench --variant local-4"),
+        ("auto", "launch --variant auto"),
     ],
 )
 def test_a_word_that_is_neither_a_file_nor_a_rule_is_answered_too(word, answer):

@@ -26,6 +26,7 @@ from mpiddl.recipes import recipes
 from mpiddl.rules.runtime.isolation import RuleFunction
 from mpiddl.rules.runtime.names import SHIPPED
 from mpiddl.schedule import schedules
+from mpiddl.short_names import NAMED_VARIANTS
 from mpiddl.spelling import OPTIMIZER, normalized_parts
 from mpiddl.variant import Variant
 
@@ -57,7 +58,8 @@ def function_from(source: str) -> RuleFunction:
 
 def variant_of(name: str) -> tuple[Variant, str]:
     """Return the variant of a name, and its recipe with options if it is one."""
-    meaning = resolve(f"recipe:{name}" if recipes.resolve(name) else name, EntryPoint.LIBRARY)
+    text = f"recipe:{name}" if recipes.resolve(name) else NAMED_VARIANTS.get(name, name)
+    meaning = resolve(text, EntryPoint.LIBRARY)
     variant = recipes.parse(meaning.recipe) if meaning.recipe else Variant.parse(meaning.text)
     return variant, meaning.recipe
 

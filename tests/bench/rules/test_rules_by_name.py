@@ -197,3 +197,11 @@ def test_a_certificate_keeps_its_former_words_but_no_false_ones():
         sentences = [line.replace("contraction factor", word) for line in certificate["theorem"]]
         given = certificate | {"theorem": sentences}
         assert (mpiddl.prove_rule("sgd", certificate=given).certificate == given) == is_kept
+
+
+@pytest.mark.slow
+def test_a_short_name_is_compared_as_the_variant_that_it_stands_for():
+    names = ["local-16", "local:16 / allreduce", "local-4"]
+    found = mpiddl.compare_rules(names, workers=2, steps=32, runs=4, sweep={"lr": [0.3]})
+    short, written_out, other = ([*curve["gap"]] for curve in found.curves.values())
+    assert short == written_out != other
