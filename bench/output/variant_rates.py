@@ -68,9 +68,10 @@ class VariantRates:
     warnings: Sequence[str] = field(default_factory=list)
 
     @property
-    def run(self) -> tuple[str, int, int]:
-        """The variant, the steps and the seed."""
-        return self.variant, max((point.steps for point in self.noise), default=0), self.seed
+    def run(self) -> tuple[str, int, int, int]:
+        """The variant, the workers, the steps and the seed."""
+        steps = max((point.steps for point in self.noise), default=0)
+        return self.variant, self.workers, steps, self.seed
 
     @property
     def last_points(self) -> tuple[Point, ...]:

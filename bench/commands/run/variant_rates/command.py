@@ -71,7 +71,8 @@ def measure_variants(
 
 def _plan(options: Options) -> list[VariantStudy]:
     steps = options.steps or STEPS[options.quick]
-    return [VariantStudy(spec, steps, options.seed) for spec in options.variant_specs]
+    workers = options.simulated_workers
+    return [VariantStudy(spec, steps, options.seed, workers) for spec in options.variant_specs]
 
 
 def _saved_records(folder: Path | None) -> list[VariantRates]:

@@ -4,6 +4,7 @@ from collections import ChainMap
 from collections.abc import Mapping
 from dataclasses import replace
 from math import floor, isfinite, log2
+from typing import Any
 
 import numpy as np
 
@@ -16,12 +17,18 @@ from bench.options import MAX_STEPS
 from bench.output.schema import ADDED, LEADING, NONCONVEX
 from bench.output.variant_rates import Point, ProvedPowers, VariantRates
 from mpiddl.architecture.allreduce import group_size
+from mpiddl.architecture.graphs.standard import Complete
+from mpiddl.architecture.topology import find_topology, is_path
 from mpiddl.errors import ConfigurationError
 from mpiddl.spelling import split
 
 DOUBLINGS = 4  # of T, up to the steps of a run
 WORKERS = 4  # the fewest on which a ring is not a complete graph
 MAX_WORKERS = 64  # up to which a variant may require its own number, as a graph from a file does
+COMPLETE_GRAPH = (
+    "on so few workers the graph is complete, so these are not the rates of a sparse graph: use "
+    "more --workers"
+)
 
 # The step sizes are powers of two. The least that is tried, times the steps, just reaches the
 # minimum. The drift bends the error more sharply around the best one, so its grid is finer.
@@ -33,7 +40,9 @@ DRIFT_GRID = {"largest": 2.0, "per_doubling": 2}
 class VariantStudy:
     """The trials of one variant. Raises ConfigurationError if it cannot be measured."""
 
-    def __init__(self, spec: VariantSpec, steps: int, seed: int) -> None:
+    def __init__(
+        self, spec: VariantSpec, steps: int, seed: int, workers: int | None = None
+    ) -> None:
         _require_measurable(spec, steps)
         self.spec = spec
         self.seed = seed
@@ -41,7 +50,11 @@ class VariantStudy:
         noise = Block(NONCONVEX, NOISE, _grid(steps, **NOISE_GRID), ENTRIES, sigma=2.5)
         drift = Block(NONCONVEX, DRIFT, _grid(steps, **DRIFT_GRID), ENTRIES, zeta=1.5, spread=1.0)
 
-        first = _on_fewest_workers(Trial(spec, noise, WORKERS, horizons, 1.0, seed))
+        first = Trial(spec, noise, workers or WORKERS, horizons, 1.0, seed)
+        if workers is None:
+            first = _on_fewest_workers(first)
+        elif reason := _why_invalid(first):
+            raise ConfigurationError(f"{spec.short_text} with --workers {workers}: {reason}")
         run_trial(first._replace(horizons=(1,)))  # raises now if the simulator cannot run it
         self.noise = _at_each_step_size(first)
         self.drift = _at_each_step_size(first._replace(block=drift))
@@ -60,6 +73,9 @@ class VariantStudy:
         sync = self.spec.parsed.sync
         lead = max(outcome.lead for outcome in outcomes.values())
         first_warnings = ChainMap(*(outcome.warnings for outcome in outcomes.values()))
+        warnings = [*first_warnings.values()]
+        if _hides_graph(self.noise[0]):
+            warnings.append(COMPLETE_GRAPH)
         return VariantRates(
             variant=self.spec.short_text,
             seed=self.seed,
@@ -70,7 +86,7 @@ class VariantStudy:
             proved=_proved_powers(self.noise[0]),
             lead_steps=None if isfinite(sync.staleness) else lead,
             diverged_runs=sum(outcome.errors is None for outcome in outcomes.values()),
-            warnings=[*first_warnings.values()],
+            warnings=warnings,
         )
 
 
@@ -114,13 +130,28 @@ def _why_invalid(trial: Trial) -> str:
     return ""
 
 
+def _hides_graph(trial: Trial) -> bool:
+    """Return whether a graph is complete on these workers, unless it is `complete` or a file."""
+    architecture: Any = trial.spec.parsed.architecture
+    graph = str(getattr(architecture, "graph", "complete"))
+    if is_path(graph) or isinstance(find_topology(graph), Complete):
+        return False
+    n = trial.workers // group_size(architecture)
+    return all((matrix + np.eye(n)).all() for matrix in architecture.matrices(n))
+
+
 def _on_fewest_workers(trial: Trial) -> Trial:
-    """Return the trial on `WORKERS`, or on the number that its variant requires."""
+    """Return the trial on `WORKERS`, or on as many as it needs to run and to show its graph."""
     least = WORKERS * group_size(trial.spec.parsed.architecture)  # a group sends as one worker
+    valid = []
     for workers in (least, *range(least + 1, MAX_WORKERS + 1), *range(least - 1, 1, -1)):
         if not _why_invalid(candidate := trial._replace(workers=workers)):
-            return candidate
-    raise ConfigurationError(_why_invalid(trial._replace(workers=least)))
+            if not _hides_graph(candidate):
+                return candidate
+            valid.append(candidate)
+    if not valid:
+        raise ConfigurationError(_why_invalid(trial._replace(workers=least)))
+    return valid[0]
 
 
 def _at_each_step_size(trial: Trial) -> list[Trial]:

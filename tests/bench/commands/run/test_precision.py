@@ -15,7 +15,7 @@ BUILT_IN = "bsp / allreduce / ef+topk:0.5"
 ONE_AT_A_TIME = (
     "bsp / allreduce / ef+topk:0.5*bf16"  # the same but for rounding, as a plugin is run
 )
-IN_SIMULATOR = "bsp / allreduce:ring,reduce=sum / fp16"  # it has no NumPy reference
+IN_SIMULATOR = "bsp / allreduce:reduce=sum / fp16"  # it has no NumPy reference
 
 
 @pytest.fixture(autouse=True)

@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 import numpy as np
 import pytest
 
+from bench.cli import parse
 from bench.commands.run.variant_rates.runs import TURN_ROUNDS, Outcome, library_run, run_trial
 from bench.commands.run.variant_rates.study import VariantStudy
 from bench.harness.variants import parse_spec
@@ -22,8 +23,8 @@ from theory.curves.hard_function import slopes
 UNCOVERED = "bsp / tracking:ring"  # it has no row in the table of rates
 
 
-def study_of(variant, steps=64, seed=0):
-    return VariantStudy(parse_spec(variant), steps, seed)
+def study_of(variant, steps=64, seed=0, workers=None):
+    return VariantStudy(parse_spec(variant), steps, seed, workers)
 
 
 def record_of(study, error, plateau_share=0.0):
@@ -182,6 +183,49 @@ def test_a_variant_gets_the_workers_that_it_needs(tmp_path):
     fixed = study_of(f'bsp / gossip:"{graph}"')
     assert ({trial.workers for trial in fixed.trials}, fixed.doubled) == ({5}, [])
     assert {trial.workers for trial in study_of("bsp / allreduce:group=4").trials} == {16, 32}
+
+
+@pytest.mark.parametrize(
+    ("architecture", "given", "workers", "is_complete"),
+    [
+        ("gossip:ring", None, 4, False),
+        ("gossip:complete", None, 4, False),
+        ("gossip:random_regular:3", None, 6, False),
+        ("gossip:random_regular:3,group=2", None, 12, False),
+        ("gossip:two_level:4", None, 5, False),
+        ("push_sum:one_peer_exponential", None, 4, False),
+        ("gossip:ring", 7, 7, False),
+        ("gossip:ring", 3, 3, True),
+        ("allreduce", 2, 2, False),
+    ],
+)
+def test_the_workers_are_given_or_enough_for_a_sparse_graph(
+    architecture, given, workers, is_complete
+):
+    study = study_of(f"bsp / {architecture}", 16, workers=given)
+    record = record_of(study, with_powers(0.5, 1, 0.5))
+    assert {trial.workers for trial in study.trials} == {workers, 2 * workers}
+    assert any("complete" in warning for warning in record.warnings) == is_complete
+
+
+def test_workers_that_a_variant_cannot_have_are_refused():
+    with pytest.raises(ConfigurationError, match="--workers 6"):
+        study_of("bsp / gossip:hypercube", workers=6)
+
+
+@pytest.mark.parametrize("words", ["", "--only rates", "--only curves --variant bsp", "--full"])
+def test_other_runs_refuse_workers(words, capsys):
+    with pytest.raises(SystemExit):
+        parse([*words.split(), "--workers", "8"])
+    assert "mpirun" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_entries_for_other_workers_are_kept(tmp_path):
+    common = ["--only", "rates", "--steps", "16", "--variant", "bsp", "--out", str(tmp_path)]
+    jobs = launch_commands(1, [[*common, "--workers", number] for number in "232"])
+    assert [job.code for job in jobs] == [0, 0, 0]
+    assert [record.workers for record in results.read_variant_rates(tmp_path)] == [2, 3]
 
 
 def test_groups_on_a_ring_drift_as_workers_do():
