@@ -1,6 +1,7 @@
 """The figures of `check`: a curve with its floor, slopes and bound, or beside its baseline."""
 
 import math
+from contextlib import AbstractContextManager
 from typing import Any
 
 import numpy as np
@@ -13,6 +14,13 @@ from theory.questions.quantities import Curve, factor_value, running_mean
 from theory.questions.verdict import Finding
 
 MAX_POINTS = 4000
+
+
+def default_style() -> AbstractContextManager[None]:
+    """Return the context in which to draw and save a figure, without the user's matplotlibrc."""
+    from matplotlib import style  # an optional dependency
+
+    return style.context("default")
 
 
 def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
