@@ -39,7 +39,7 @@ if afterwards == "trainer":
     mpiddl.Trainer(np.ones(4), variant).close()
 """
 
-# Rank 0 diverges within a round. Each call has its own value, so that a mix of two calls shows.
+# Rank 0 diverges within a round. Each call has its own value, so that a mix gives exit code 99.
 AFTER_A_FAILURE = """
 import atexit
 from contextlib import suppress
@@ -50,8 +50,9 @@ import mpiddl
 world = MPI.COMM_WORLD
 
 def mean(value, collective="halving_doubling"):
-    result = mpiddl.allreduce(float(value), collective=collective)
-    print("right" if result == value else "mixed", flush=True)
+    if mpiddl.allreduce(float(value), collective=collective) != value:
+        world.Abort(99)
+    print("right", flush=True)
 
 def trainer(comm=world):
     return mpiddl.Trainer(np.ones(4), "local:8 / allreduce / sgd:0.1", comm)
@@ -85,7 +86,7 @@ gradient = mpiddl.SharedGradient(1)
 with suppress(mpiddl.Diverged), trainer() as training:
     fail(training)
     gradient.allreduce()
-    print("mixed", flush=True)
+    world.Abort(99)
 gradient.allreduce()
 """,
     "the others have closed": """
@@ -241,7 +242,6 @@ def test_an_allreduce_that_a_failed_rank_has_skipped_ends_the_job(
 @pytest.mark.parametrize("case", DIFFERENT_FAILURES)
 def test_ranks_that_have_seen_different_failures_end_the_job_in_an_allreduce(case):
     job = launch(3, ["-c", AFTER_A_FAILURE + DIFFERENT_FAILURES[case]])
-    assert "mixed" not in job.out, job.all
     assert job.code == 1, job.all
     assert "rank 0 may be in another call" in job.err, job.all
     assert "non-finite gradient" in job.err, job.all
