@@ -27,7 +27,6 @@ MAX_LENGTH = 2_000
 MAX_NESTING = 16
 # the positions of parts in a variant string, and in REGISTRIES
 CHANNEL = 2
-SCHEDULE = 3
 OPTIMIZER = 4
 REGISTRIES = (synchronizations, architectures, compressors, schedules, optimizers)
 

@@ -12,8 +12,8 @@ import numpy as np
 import pytest
 from hypothesis import settings
 
-from mpiddl.bench import retain_freed_memory
 from mpiddl.problems.fashion import FOLDER_ENV
+from mpiddl.system.malloc import retain_freed_memory
 from tests import budget
 from tests.durations import Recorder, id_without_group
 from tests.sampling import FULL, omitted

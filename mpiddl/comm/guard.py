@@ -29,14 +29,11 @@ from mpi4py import MPI
 from mpiddl.comm.out_of_band import wait_with_backoff
 from mpiddl.errors import ConfigurationError, MpiddlError, PeerFailed
 from mpiddl.system.launcher import (
-    ArgumentParser,
     error_message,
     exit_code,
     library_name,
     mismatch_error,
 )
-
-__all__ = ["ArgumentParser", "check_launcher", "duplicate", "guard"]
 
 OUTPUT_DELAY = 0.3  # seconds for the launcher to forward output
 GRACE_PERIOD = 2.0  # seconds that a failed rank waits for the others

@@ -213,13 +213,8 @@ def write_signs(minus: Array, part: slice, packed: Array) -> None:
     packed[part.start // 8 : ceil_div(part.stop, 8)] = namespace(minus).packbits(minus)
 
 
-def read_signs(packed: Array, ends: Array, out: Array) -> None:
-    """Overwrite `out` (b,) with ends[bit], `ends` (2,), for every bit of `packed`."""
-    decode_all(sign_decoder(packed, ends), out)
-
-
 def sign_decoder(packed: Array, ends: Array) -> BlockDecoder:
-    """Return the decoder that does `read_signs` by blocks."""
+    """Return the decoder that writes ends[bit], `ends` (2,), for every bit of `packed`."""
     xp = namespace(packed)
     if xp is np and packed.size <= 256:  # no longer than the table
         values = ends.take(np.unpackbits(packed))
@@ -397,13 +392,13 @@ DITHERS = {"exact": _exact_dither, "recycled": _recycled_dither}
 
 
 def round_stochastically(
-    v: Array, unit: Array, levels: int, draws: Iterator[Any], out: Array, bucket: int = 1
+    v: Array, unit: Array, draws: Iterator[Any], out: Array, bucket: int = 1
 ) -> None:
-    """Round `levels` + `v` (b,) / `unit` stochastically to integers <= 2 levels + 1 in `out`.
+    """Round levels + `v` (b,) / `unit` stochastically to integers <= 2 levels + 1 in `out`.
 
     Requires |v| <= levels * unit up to rounding. `unit` has one value, or one for every `bucket`
-    entries: a normal float, or NaN where `v` is not finite. `draws` comes from `DITHERS`; its
-    values are coarse enough to add to integers exactly, so zeros stay zero.
+    entries: a normal float, or NaN where `v` is not finite. `draws` comes from `DITHERS` for these
+    levels; its values are coarse enough to add to integers exactly, so zeros stay zero.
     """
     xp = namespace(v)
     kernel = _round if xp is np else _round_by_unit

@@ -100,7 +100,7 @@ class QSGD(DecodesByBlocks, LevelQuantizer):
             draws = DITHERS[self.dither](generator, v.size, v.dtype, self.levels)
             numbers = unpacked_buffer(fields.packed, self.bits, v.size)
             units = fields.norm / self.levels
-            round_stochastically(v, units, self.levels, draws, numbers, bucket=self.size(v.size))
+            round_stochastically(v, units, draws, numbers, bucket=self.size(v.size))
             pack(numbers, self.bits, fields.packed)
         return wire.nbytes
 

@@ -144,7 +144,7 @@ class TernGrad(DecodesByBlocks, BaseCompressor):
             digits = namespace(v).empty(v.size, "uint8")
             generator = generator_for(namespace(v), key.sender_rng())
             draws = coding.DITHERS["exact"](generator, v.size, v.dtype, 1)
-            coding.round_stochastically(v, scale, 1, draws, digits, bucket=bucket)
+            coding.round_stochastically(v, scale, draws, digits, bucket=bucket)
             digits -= digits > 2  # the inverse of a scale may be rounded up
             coding.write_trits(digits, fields.digits)
         return wire.nbytes

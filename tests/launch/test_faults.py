@@ -17,7 +17,8 @@ HEAD = """
 import os, signal, sys, time
 import numpy as np
 from mpi4py import MPI
-from mpiddl.comm.guard import ArgumentParser, guard
+from mpiddl.comm.guard import guard
+from mpiddl.system.launcher import ArgumentParser
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError, Diverged
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 from mpi4py import MPI
 
-from mpiddl.comm.guard import ArgumentParser, check_launcher, duplicate, guard
+from mpiddl.comm.guard import check_launcher, duplicate, guard
 from mpiddl.errors import ConfigurationError, Diverged
+from mpiddl.system.launcher import ArgumentParser
 
 pytestmark = pytest.mark.mpi
 

@@ -7,6 +7,7 @@ import pytest
 
 from mpiddl.arrays import BLOCK_ENTRIES, Purpose, block_slices, l2_norm, max_abs, random_stream
 from mpiddl.compression import MessageKey, compressors
+from mpiddl.compression.blocks import decode_all
 from mpiddl.compression.coding import (
     DITHER_PERIOD,
     DITHERS,
@@ -14,8 +15,8 @@ from mpiddl.compression.coding import (
     look_up,
     max_exponent,
     pack,
-    read_signs,
     round_stochastically,
+    sign_decoder,
     uint_dtype,
     unpack,
     write_signs,
@@ -53,7 +54,7 @@ def test_signs_round_trip(b):
     v, out = np.random.default_rng(0).standard_normal(b), np.empty(b)
     packed = np.empty(-(-b // 8), np.uint8)
     write_signs(v < 0, slice(0, b), packed)
-    read_signs(packed, np.array([2.0, -3.0]), out)
+    decode_all(sign_decoder(packed, np.array([2.0, -3.0])), out)
     assert np.array_equal(out, np.where(v < 0, -3.0, 2.0))
     look_up(np.arange(256.0)[:, None], packed, tail := np.empty(packed.size))
     assert np.array_equal(tail, packed)
@@ -90,7 +91,7 @@ def test_stochastic_rounding_is_unbiased_and_preserves_integers(dither, dtype, l
     generator, total = random_stream(0, Purpose.COMPRESSION), np.zeros(v.size)
     for _ in range(turns):
         draws = DITHERS[dither](generator, v.size, dtype, levels)
-        round_stochastically(v, dtype(1), levels, draws, numbers := np.empty(v.size, np.uint8))
+        round_stochastically(v, dtype(1), draws, numbers := np.empty(v.size, np.uint8))
         rounded = numbers.astype(float) - levels
         assert np.abs(rounded - v).max() < 1 + 1e-4
         total += rounded

@@ -92,13 +92,13 @@ def _fit(x: Floats, y: Floats) -> Floats:
     return slopes
 
 
-def slope(x: Any, samples: Any, resamples: int = 1000, coverage: float = 0.95) -> Estimate:
+def slope(x: Any, samples: Any, coverage: float = 0.95) -> Estimate:
     """Estimate the slope of log E[samples] against log x by the jackknife over seeds.
 
     The estimate is the mean of the jackknife pseudo-values, with a Student's t interval. Bootstrap
     percentiles would be too narrow for few seeds. A single seed is taken as exact.
 
-    `x` has m points, and `samples` (S, m), with positive means. `resamples` is ignored.
+    `x` has m points, and `samples` (S, m), with positive means.
     """
     log_x = np.log(np.asarray(x, dtype=np.float64))
     rows = np.asarray(samples, dtype=np.float64)

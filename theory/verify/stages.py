@@ -56,8 +56,6 @@ from theory.testbed.measured import (
 )
 from theory.verify.suite import STEP_INEQUALITIES
 
-__all__ = ["Trajectory", "evaluate"]
-
 
 def evaluate(
     theorem: str,

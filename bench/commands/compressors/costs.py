@@ -24,7 +24,7 @@ from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.oktopk import REFRESH_INTERVAL
 
 RANKS = (2, 8, 32, 1024)
-# released keys of `PATTERNS`
+# the stored keys of `PATTERNS`
 ALLREDUCE = "summed"
 ALLGATHER = "gathered"
 ALLTOALL = "shared"

@@ -21,8 +21,6 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.internals import TENSOR_HOOKS, lazy_clone
 from mpiddl.pytorch.problem.batches import leaves
 
-__all__ = ["TENSOR_HOOKS", "clone", "combine"]
-
 # of the search for references
 MAX_DEPTH = 5
 MAX_CONTAINER_SIZE = 4096

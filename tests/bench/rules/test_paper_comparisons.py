@@ -2,7 +2,6 @@
 
 import csv
 import json
-import pickle
 from dataclasses import replace
 from functools import partial
 from io import StringIO
@@ -21,8 +20,6 @@ from bench.rules.candidates import SHIPPED
 from bench.rules.loading import Graphs, make_rule
 from bench.rules.named import NamedRule
 from bench.rules.paired import PairedRuns
-from bench.rules.ranking import RuleComparison
-from bench.rules.result import RuleAnalysis
 from bench.rules.scoring import Curves
 from bench.rules.setting import Setting
 from mpiddl import rules
@@ -462,18 +459,3 @@ def test_bad_options_are_refused(options, message):
 def test_the_benchmark_times_two_equal_computations():
     problem = benchmark.problem_of(FEATURES, LABELS, N)
     np.testing.assert_allclose(benchmark.compared_run(problem, 9), benchmark.plain_run(problem, 9))
-
-
-def test_pickles_without_the_newer_fields_load():
-    analysis = mpiddl.analyse_rule("sgd", "het", workers=2, steps=4, budget=1e-6)
-    assert analysis.baseline["loss"] == pytest.approx(analysis.curve["loss"])
-    del analysis.constants, analysis.not_measured, analysis.proof
-    loaded = pickle.loads(pickle.dumps(analysis))
-    assert isinstance(loaded, RuleAnalysis)
-    assert loaded.as_dict()["not_measured"] == []
-    assert repr(loaded).startswith("sgd: ")
-
-    row = {"rule": "a", "step_size": 1, "steps_to_target": inf, "final_gap": 2}
-    stored = RuleComparison([row], "", "", 1, "loss", {})
-    del stored.setting
-    assert "not reached" in repr(pickle.loads(pickle.dumps(stored)))

@@ -14,8 +14,9 @@ from tests.theory.questions.log_samples import (
     scripted_log,
     scripted_logs,
 )
-from theory.questions.check import Verdict, check
+from theory.questions.check import check
 from theory.questions.constants import InputError
+from theory.questions.verdict import Verdict
 
 pytestmark = pytest.mark.slow
 PLAINEST = {name: values[0] for name, values in SHAPES.items()}

@@ -16,8 +16,7 @@ from theory.common.plain_text import plain_text
 from theory.proof.axioms import AXIOMS
 from theory.proof.forms import Form, Inequality, Scalar
 from theory.symbols import MEANING, symbol
-from theory.verify.exposition import show_outline
-from theory.verify.report import abbreviated, legend, show
+from theory.verify.exposition import abbreviated, legend, show, show_outline
 
 gam, L, lam, n = (symbol(x) for x in ("gam", "L", "lam", "n"))
 

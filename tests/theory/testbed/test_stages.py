@@ -9,10 +9,11 @@ import numpy as np
 import pytest
 
 from theory.catalogue import THEOREMS
-from theory.testbed.measured import CheckResult
-from theory.testbed.recursions.simulate import compress, distinct_starts, gradient_draws, simulate
+from theory.testbed.measured import CheckResult, Trajectory
+from theory.testbed.recursions.compressed import compress
+from theory.testbed.recursions.simulate import distinct_starts, gradient_draws, simulate
 from theory.testbed.trial import Trial
-from theory.verify.stages import Trajectory, evaluate
+from theory.verify.stages import evaluate
 from theory.verify.suite import STEP_INEQUALITIES
 
 LOCAL = Trial("local-sgd-nonconvex", "nc", 8, 120, 0.05, {"zeta2": 0.5}, H=4)

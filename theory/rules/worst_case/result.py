@@ -68,9 +68,6 @@ class WorstCase:
         """Whether a counterexample was found. False does not mean that the rule converges."""
         return self._blown_up_after < inf
 
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update({"delays": {}} | state)  # which older pickles lack
-
     def lines(self, proved: Mapping[str, float] | None = None) -> list[str]:
         """Return the attained values, beside those that are `proved`."""
         from theory.common.tables import table_row  # imports Rich
