@@ -267,10 +267,14 @@ def test_a_problem_that_lacks_an_attribute_is_refused_with_its_name(attribute):
             call(rules, SimpleNamespace(**kept))
 
 
+def fixed_diana(worker, state, lr, compressor="randk:0.25", alpha=0.25):
+    mpiddl.rules.diana(worker, state, lr, compressor, alpha)
+
+
 @pytest.mark.slow
 def test_a_rule_that_fails_with_a_chosen_compressor_is_told_the_options_that_it_kept():
-    short = partial(compared, ["diana"], steps=4, target=1e-9)
-    strong = {"diana.compressor": ["randk:0.2"], "lr": [0.1]}
+    short = partial(compared, [fixed_diana], steps=4, target=1e-9)
+    strong = {"compressor": ["randk:0.2"], "lr": [0.1]}
 
     assert "another alpha" in short(sweep=strong).verdict
     assert "another alpha" not in short(sweep=strong | {"alpha": [0.1]}).verdict

@@ -13,6 +13,7 @@ from bench.rules import checks
 from bench.rules.loading import Graphs, make_rule, rules_of
 from bench.rules.setting import Setting, usual_step_size
 from bench.rules.training import train
+from mpiddl.compression import compressors
 from mpiddl.rules import gallery, survey
 from mpiddl.rules.runtime.execution import run_directly
 from mpiddl.rules.runtime.recording import NotTraceable
@@ -84,6 +85,15 @@ def test_a_rule_is_the_librarys_variant_and_with_another_option_is_not(name):
     for given, is_equal in (options, True), (options | change, False):
         models, _ = run(name, setting, **given)
         assert np.allclose([*map(setting.problem.loss, models)], expected, 1e-10, 0) == is_equal
+
+
+@pytest.mark.parametrize("compressor", ["qsgd:1", "randk:0.032258", "topk:0.2"])  # 1 of 31
+def test_diana_takes_the_librarys_alpha_from_its_compressor(compressor):
+    alpha = compressors.parse(compressor).error_bound(31).contraction_scale
+    models, _ = run("diana", LINEAR, compressor=compressor)
+    for given, is_equal in (alpha, True), (0.25, False):
+        expected, _ = run("diana", LINEAR, compressor=compressor, alpha=given)
+        assert np.allclose(models, expected, 1e-4) == is_equal
 
 
 @pytest.mark.parametrize("betas", [(0.9, 0.999), (0.5, 0.8)])
