@@ -314,6 +314,7 @@ def variants_with(component, count, ranks, entries=SHORT, accepts=lambda variant
         parts[part] = text
         with suppress(mpiddl.ConfigurationError):
             variant = mpiddl.Variant.parse(" / ".join(parts).replace("SIZE", f"{6 * entries}B"))
+            variant = variant.with_gamma()
             problem = ThreeLayers(ranks - variant.architecture.servers, entries)
             variant.check(problem, ranks)
             variant.plan(problem)

@@ -1,5 +1,6 @@
 """The stored results behind the page of recipes are those of today's recipes."""
 
+import csv
 import runpy
 from dataclasses import replace
 from pathlib import Path
@@ -26,7 +27,7 @@ def test_every_recipe_was_measured_with_its_present_parts(script):
     for name in recipes:
         (line,) = (line for line in lines if line.startswith(f"{name},iid,"))
         without_optimizer, _, _ = str(recipes[name]()).rpartition(" / ")
-        assert without_optimizer in line
+        assert without_optimizer in next(csv.reader([line]))[2]
 
 
 def test_exactly_the_rows_that_fail_have_a_reason(script):

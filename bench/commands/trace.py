@@ -1,5 +1,7 @@
 """The `trace` command: simulate a variant and write a trace file."""
 
+from dataclasses import replace
+
 from bench.harness.network import resolve_network
 from bench.harness.root import communicator, require_writable
 from bench.harness.variants import resolve_auto_density
@@ -15,7 +17,7 @@ from mpiddl.train import Run, simulate
 def simulate_curve(run: Run, network: Network, spans: list[Span] | None = None) -> Curve:
     """Simulate `run` and return its curve, even if it diverges."""
     try:
-        result = simulate(run, network, trace=spans)[0]
+        result = simulate(replace(run, variant=run.variant.with_gamma()), network, trace=spans)[0]
     except Diverged as error:
         result = error.result  # type: ignore[assignment]
     assert result.curve is not None

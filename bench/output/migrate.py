@@ -6,6 +6,8 @@ Only replays have a format number, so a layout is recognised by its keys.
 from collections.abc import Callable
 from typing import Any
 
+from mpiddl.checkpoint.migrate import upgrade_variant
+
 Entry = dict[str, Any]
 
 RENAMED_METHODS = {
@@ -52,6 +54,8 @@ def _replay(entry: Entry) -> None:
     _rename(
         entry, rounds="clocks", eval_every="every", event_log="services", rounding_ids="arithmetic"
     )
+    if isinstance(variant := entry.get("variant"), str):
+        entry["variant"] = upgrade_variant(variant)
     if entry.get("format") == 2:
         entry["format"] = 3
 

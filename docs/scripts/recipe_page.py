@@ -46,15 +46,12 @@ SELECTORS = re.compile("adacomp|variance")  # these quantize only the entries th
 
 # Why a row misses a limit.
 REASONS = {
-    "dore": "Warns at the start. Our default quantizer has one norm for a whole shard, so its "
-    "replies must be scaled down to 1 / 41 here. `block=256` needs no such scaling.",
     CONTROL: "Fails, as it should: the workers average only once, at the end.",
 }
 # The points that the figure names, with the offsets of their labels.
 LABELS = {
     ("adaptive_loco_16", "iid"): (22, 22),
     ("averaging once", "iid"): (0, -12),
-    ("dore", "iid"): (0, -12),
     ("one_bit_adam", "iid"): (0, 8),
     ("signum", "iid"): (0, 7),
     ("adaptive_loco_16", "sorted"): (22, 20),
@@ -70,8 +67,8 @@ LEADER = {"arrowstyle": "-", "linewidth": 0.5}  # the line from a label to its p
 INTRODUCTION = """# Every recipe on Fashion-MNIST
 
 A recipe is an algorithm under one name. Here all {count} train the same network, and
-{passing} of them learn nearly as well as dense SGD with their default options. A row that
-fails gives the reason, and the next rows have options that help. The defaults are mild:
+{passing} of them learn nearly as well as dense SGD with their default options.
+The defaults are mild:
 [another page](recipe-claims.md) tests the papers' claims where each mechanism matters.
 
 ```bash
@@ -101,8 +98,7 @@ its docstring names for networks. A `!` marks the smallest or largest, so a bett
   `reduce=scatter` [avoids that](recipe-claims.md#on-32-workers).
 
 "Nearly as well" means a loss of at most {max_loss} and at least {min_accuracy} % on sorted shards.
-IID shards alone would be a weak test, which even [the control](#control) passes. `sweep` does not
-show the warnings that the notes mention; training does.
+IID shards alone would be a weak test, which even [the control](#control) passes.
 
 **Small differences are noise.** The tables show one seed. Over five seeds, the accuracies of
 {repeated} have standard deviations of {iid_noise} points on

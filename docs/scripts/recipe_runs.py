@@ -25,8 +25,7 @@ SETTINGS = (
     "--scales 0.3,1,3 --snapshots 1 --network 100gbe"
 )
 CONTROL = "local_sgd:period=208"  # the workers average only once, at the end
-# Recipes that warn on this network, with the options that help.
-WITH_OPTIONS = ["dore:block=256", "dore:down=diff+int8"]
+WITH_OPTIONS = ["dore:block=256"]  # the paper's ternary form
 # The middle of the three step sizes, where a recipe's docstring names one for networks.
 NETWORK_RATES = dict.fromkeys(["signsgd", "majority_vote", "signum", "zero_one_adam"], 0.001)
 REPEATED = ["s_sgd", "local_sgd", "d_psgd", "ef_signsgd"]  # these show the noise between seeds

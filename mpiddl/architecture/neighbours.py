@@ -13,6 +13,7 @@ from mpiddl.architecture.topology import (
 )
 from mpiddl.architecture.weights import digest
 from mpiddl.errors import ConfigurationError
+from mpiddl.registry import Implicit
 from mpiddl.synchronization import Synchronization
 from mpiddl.validation import check_interval
 
@@ -23,11 +24,12 @@ class GraphArchitecture(ServerlessArchitecture):
 
     `graph` is the name of a topology from `architecture/graphs`, or a path; see `find_topology`.
     `gamma` is the consensus step size in (0, 1]: the mixing matrix is (1 - gamma) I + gamma W.
+    Training refuses to assume 1 where compression makes that diverge; see convergence.py.
     `weights` is "graph" (the topology's own), "metropolis" or "fastest"; see `matrices_of`.
     """
 
     graph: str
-    gamma: float = 1.0
+    gamma: float = Implicit(1)
     weights: str = field(default="graph", kw_only=True)
 
     sends_gradients: ClassVar[bool] = False

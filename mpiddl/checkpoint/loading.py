@@ -157,7 +157,7 @@ class _Checkpoint(ExitStack):
 
         saved = self.manifest["settings"]["variant"]
         if saved != self.stored["variant"] and comm.rank == 0:
-            print(f"mpiddl: resumed {saved!r} with {core.variant.channel}", file=sys.stderr)
+            print(f"mpiddl: resumed {saved!r} as {self.stored['variant']!r}", file=sys.stderr)
         if self.resizes and comm.rank == 0:
             before = _describe_ranks(self.workers, self.architecture.servers)
             now = _describe_ranks(core.workers, comm.size - core.workers)

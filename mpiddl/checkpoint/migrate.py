@@ -8,9 +8,12 @@ PyTorch's state dicts hold the first two parts too; see pytorch/saving/migrate.p
 import re
 from typing import Any
 
+from mpiddl.checkpoint.settings import DEFAULT_GAMMA
 from mpiddl.checkpoint.state import UNSAVED
+from mpiddl.compression import compressors
+from mpiddl.errors import ConfigurationError
 from mpiddl.registry import split_unquoted
-from mpiddl.variant import Variant
+from mpiddl.variant import ImpliedLocalAdam, Variant, has_local_adam
 
 # The settings hold hashes of the problem, in which a renamed class keeps its first name.
 HASHED_NAMES = {
@@ -29,12 +32,13 @@ HASHED_NAMES = {
 # Settings that early checkpoints lack. They are taken to be those of the job that loads.
 ADDED_SETTINGS = ("hash of the layers",)
 
-# The channels that the recipes ecq_sgd and gradiveq had up to version 0.8, and those that continue
-# their checkpoints.
+# The channels that the recipes ecq_sgd and gradiveq had up to version 0.8, and the replies of
+# dore's blocks up to 0.19, with those that continue their checkpoints.
 CORRECTED_CHANNELS = {
     r"^ef((:[^+]+)?\+qsgd(:\d+)?)$": r"ecq\1",
     r"^(ef\+gradiveq:\d+)$": r"\1,every=10",
     r"^(ef\+gradiveq)$": r"\1:every=10",
+    r"^(ps:down=diff):scaled=no(\+terngrad:bucket=\d+)$": r"\1\2",
 }
 # The same for ecd_psgd up to version 0.9. Its channel keeps nothing between messages.
 CORRECTED_ECD_CHANNELS = {
@@ -42,9 +46,12 @@ CORRECTED_ECD_CHANNELS = {
     r"^qsgd:127,bucket=(\d+)$": r"int8:\1",
 }
 
+# The option that the recipes with QSGD lacked up to version 0.19. No saved array depends on it.
+ADDED_BUCKET = re.compile(r",bucket=512\b")
+
 # Keys of keys.py: the one that every channel's state has, and those that its options determine.
 CHANNEL_KEY = "direct"
-DERIVED_KEYS = ("factor", "every")
+DERIVED_KEYS = ("factor", "every", "capacity", "share", "alpha")
 
 # Entries that the training loop's state gained, and the values that stand for their absence.
 ADDED_TO_LOOPS = {"log": None}
@@ -68,14 +75,48 @@ def upgrade_settings(
 
 
 def _corrected_variant(stored: str, variant: Variant) -> str:
-    """Return the `stored` variant with the channel of `variant`, if that corrects its own."""
-    parts = split_unquoted(stored, " / ")
+    """Return the `stored` variant with the parts of `variant` that correct or respell its own."""
     is_ecd = str(variant.architecture).startswith("ecd:")
-    for former, corrected in (CORRECTED_ECD_CHANNELS if is_ecd else CORRECTED_CHANNELS).items():
-        changed = [re.sub(former, corrected, part) for part in parts]
-        if changed != parts and str(variant.channel) in changed:
-            return " / ".join(changed)
-    return stored
+    corrections = CORRECTED_ECD_CHANNELS if is_ecd else CORRECTED_CHANNELS
+    parts = split_unquoted(upgrade_ratios(stored), " / ")
+    if has_local_adam(variant) and ">" not in parts[-1]:  # up to 0.19 that went without saying
+        parts[-1] += ">sgd:1"
+
+    for index, ours in enumerate(split_unquoted(str(variant), " / ")[: len(parts)]):
+        part = parts[index]
+        readings = [part, *(re.sub(former, new, part) for former, new in corrections.items())]
+        continued = {_flat(ours), ADDED_BUCKET.sub("", _flat(ours))}
+        if continued & set(map(_flat, readings)):
+            parts[index] = ours
+    return " / ".join(parts)
+
+
+def _flat(part: str) -> str:
+    """Return a part of a variant with commas before all options, without quotes or gamma=1."""
+    return DEFAULT_GAMMA.sub("", part).replace(":", ",").replace('"', "")
+
+
+def upgrade_ratios(text: str) -> str:
+    """Return a stored variant or compressor with ``topk:1.0`` for the ``topk:1`` of up to 0.19."""
+
+    def upgraded(match: re.Match[str]) -> str:
+        name = compressors.resolve(match[1])
+        has_ratio = name and hasattr(compressors[name], "_check_unnamed")
+        return f"{match[0]}.0" if has_ratio else match[0]
+
+    return re.sub(r"([\w-]+):1(?![\w.%])", upgraded, text)
+
+
+def upgrade_variant(text: str) -> str:
+    """Return a stored variant string in a spelling that has one meaning: the one that it ran."""
+    text = upgrade_ratios(text)
+    try:
+        Variant.parse(text)
+    except ImpliedLocalAdam:
+        return f"{text}>sgd:1"
+    except ConfigurationError:
+        pass  # whoever needs the variant reports that
+    return text
 
 
 def upgrade_core(node: Any, stored: dict[str, Any], upgraded: dict[str, Any]) -> Any:

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.mpi
 VARIANTS = [
     "ssp:1 / gossip:ring / identity / layerwise",
     "asp / gossip:complete,gamma=0.5 / diff+topk:0.3 / whole",
-    "asp:period=2 / gossip:exponential,order=cta / qsgd:4 / whole",
+    "asp:period=2 / gossip:exponential,order=cta,gamma=1 / qsgd:4 / whole",
     "asp / pairwise:ring / identity / layerwise",
     "asp:period=2 / pairwise:complete / fp16 / whole",
 ]

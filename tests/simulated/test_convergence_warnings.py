@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from bench.harness.variants import NAMED_VARIANTS
-from mpiddl import Run, Variant, problem, simulate
+from mpiddl import ConfigurationError, Run, Variant, problem, simulate
 from mpiddl.compression import compressors
 from mpiddl.compression.topk import TopK
 from mpiddl.convergence import _typical_error, warn_if_unlikely_to_learn
@@ -84,3 +84,20 @@ def test_gossip_that_warns_fails_and_learns_with_the_advised_gamma():
         assert loss(1) > objective.loss(objective.start())
     (warning,) = caught  # from one rank
     assert loss(re.search(r"use gamma=([\d.]+)", str(warning.message))[1]) < 0.5
+
+
+@pytest.mark.parametrize("architecture", ["gossip", "push_sum", "tracking"])
+def test_a_risky_default_gamma_is_refused_and_any_typed_one_runs(architecture):
+    def train(options="", compressor="randk:0.05"):
+        text = f"bsp / {architecture}:ring{options} / diff+{compressor}"
+        simulate(Run(str(Variant.parse(text)), problem("iso", workers=3), 1, curve=False))
+
+    with pytest.raises(ConfigurationError, match="needs its option gamma") as caught:
+        train()
+    advised, former = re.findall(r"gamma=[\d.]*\d", str(caught.value))
+
+    with pytest.warns(ConvergenceWarning):
+        train(f",{former}")
+    with warnings.catch_warnings(action="error", category=ConvergenceWarning):
+        train(f",{advised}")
+        train(compressor="int8")

@@ -48,7 +48,7 @@ def recursion(
 
 
 def case(graph="ring", channel="identity", gamma=1.0, order="atc", sync="bsp", plan="whole"):
-    more = (f",gamma={gamma}" if gamma != 1 else "") + (f",order={order}" if order != "atc" else "")
+    more = f",gamma={gamma}" + (f",order={order}" if order != "atc" else "")
     return f"{sync} / gossip:{graph}{more} / {channel} / {plan} / sgd:{GAM}"
 
 

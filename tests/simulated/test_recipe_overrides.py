@@ -110,9 +110,9 @@ def warning_at_start(variant):
 @pytest.mark.parametrize(
     ("typed", "advice"),
     [
-        ("qsgd", "bucket=512"),
-        ("qsgd:sparse=yes", "bucket=512"),
-        ("dcd_psgd", "bucket=512"),
+        ("qsgd:bucket=0", "bucket=512"),
+        ("qsgd:bucket=0,sparse=yes", "bucket=512"),
+        ("dcd_psgd:bucket=0", "bucket=512"),
         ("mem_sgd:compressor=qsgd", "bucket=512"),
         ("dcd_psgd:levels=4", "levels=127,bucket=512"),
         ("ef21:compressor=diff:scaled=no+qsgd", "levels=127,bucket=512"),
@@ -120,7 +120,7 @@ def warning_at_start(variant):
         ("dcd_psgd:compressor=randk", 'compressor="qsgd:127,bucket=512"'),
         ("ecd_psgd:levels=127", "levels=32767,bucket=512"),
         ("ecd_psgd:compressor=sign", 'compressor="qsgd:32767,bucket=512"'),
-        ("dore", "down=diff+int8"),
+        ("dore:bucket=0", "down=diff+int8"),
         ("fedavg:down=diff:scaled=no+qsgd", "down=diff+int8"),
         ("d_psgd:compressor=diff+randk:0.1", "gamma=0.05"),
         ("three_lc:sparsity=1.75", "sparsity=1"),

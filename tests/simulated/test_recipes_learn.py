@@ -15,7 +15,6 @@ import pytest
 from mpiddl import Diverged, Run, Variant, problem, simulate
 from mpiddl.recipes import recipes
 from mpiddl.synchronization import rounds_in
-from mpiddl.validation import ConvergenceWarning
 
 SMALL = 32  # hidden units, for 2,410 parameters
 LARGE = 4000  # for 300,010
@@ -24,11 +23,6 @@ SCALES = 3, 1, 0.3, 0.1  # of a recipe's default step size
 # In place of the default of 0.001, which suits runs of many more rounds than these.
 CENTRES = {name: 0.003 for name in recipes if "_loco_" in name}
 MIN_ACCURACY = 0.85  # on sorted shards; the digits are so easy that averaging once gives 0.76
-# The recipes that warn, with the options that their warnings name.
-REMEDIES = {
-    ("dcd_psgd", LARGE): {"bucket": 512},
-    ("dore", LARGE): {"down": "diff+int8"},
-}
 
 pytestmark = [
     pytest.mark.slow,
@@ -79,21 +73,10 @@ def learns_sorted_shards(variants):
     return any(accuracy >= MIN_ACCURACY for accuracy in accuracies)
 
 
-def advised(name, hidden):
-    """Return the recipe at each step size, with the options of its warning if it has one."""
-    options = REMEDIES.get((name, hidden), {})
-    if options:
-        remedy = ",".join(f"{option}={value}" for option, value in options.items())
-        with pytest.raises(ConvergenceWarning) as warning:
-            keeps_up(candidates(name), hidden)
-        assert remedy in str(warning.value)
-    return candidates(name, **options)
-
-
 @pytest.mark.sampled(most=8)
 @pytest.mark.parametrize("name", list(recipes))
 def test_recipe_trains_a_small_network(name):
-    variants = advised(name, SMALL)
+    variants = candidates(name)
     assert keeps_up(variants, SMALL)
     assert learns_sorted_shards(variants)
 
@@ -101,7 +84,7 @@ def test_recipe_trains_a_small_network(name):
 @pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("name", [name for name in recipes if name != "ecq_sgd"])
 def test_recipe_trains_a_large_network(name):
-    assert keeps_up(advised(name, LARGE), LARGE)
+    assert keeps_up(candidates(name), LARGE)
 
 
 def test_ecq_sgd_trains_a_large_network():

@@ -286,7 +286,7 @@ def test_invalid_replay_order_is_rejected(change, message):
 @pytest.mark.parametrize("value", [np.nan, np.inf])
 def test_non_finite_value_stops_all_ranks(channel, where, value):
     objective = Poisoned(problems["iso"](3, seed=0, layers=2), value)
-    variant = Variant.parse(f"{where} / {channel} / layerwise / sgd:{GAM}")
+    variant = Variant.parse(f"{where} / {channel} / layerwise / sgd:{GAM}").with_gamma()
     run = Run(variant, objective, 12, eval_every=1, compute_seconds=compute_times(1))
     with pytest.raises(Diverged, match="rank 1 .* round 5") as error:
         simulate(run, NETWORK, shuffle=2)

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from bench.commands.sweep.reuse import WEIGHTS_HASH
 from bench.output.schema import StoredRun
+from mpiddl.checkpoint.migrate import upgrade_variant
 
 
 def unknown_factory(settings: Mapping[str, str]) -> str:
@@ -33,6 +34,8 @@ def upgrade(runs: Sequence[StoredRun]) -> list[StoredRun]:
     upgraded = []
     for run in runs:
         settings = {"factory": unknown_factory(run.settings), **run.settings}
+        if "variant" in settings:
+            settings["variant"] = upgrade_variant(settings["variant"])
         contents = settings.pop("contents", None)
         if _setting(run) in changed:
             settings["code"] = f"{settings.get('code')} on the data {contents}"

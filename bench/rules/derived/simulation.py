@@ -86,7 +86,7 @@ def _checked_run(variant: Variant, workers: int) -> Run:
             f"a simulation of {variant.sync} with {variant.channel} needs over {MAX_STEPS:,} steps "
             "to pass its warm-ups and periods"
         )
-    run = Run(variant, _UnequalQuadratics(workers), rounds, curve=False)
+    run = Run(variant.with_gamma(), _UnequalQuadratics(workers), rounds, curve=False)
     run.check(run.ranks)
     return run
 

@@ -485,7 +485,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         worker = self._new_worker(self._session.worker.state.x)
         fault = ""
         try:
-            saved = state_dict["rule"]
+            saved = upgrade_rule_state(state_dict["rule"])
             for theirs, ours in zip_longest(saved["settings"], self._saved_settings):
                 if theirs != ours:
                     raise CheckpointError(f"it is for {theirs}, and this optimizer has {ours}")

@@ -7,7 +7,12 @@ keys. A model that was pickled whole names a hook; see rule_optimizer/__init__.p
 import json
 from typing import Any
 
-from mpiddl.checkpoint.migrate import ADDED_TO_GUARDS, upgrade_core, upgrade_settings
+from mpiddl.checkpoint.migrate import (
+    ADDED_TO_GUARDS,
+    upgrade_core,
+    upgrade_ratios,
+    upgrade_settings,
+)
 from mpiddl.variant import Variant
 
 # Entries that were added, and the values that stand for their absence.
@@ -38,4 +43,14 @@ def upgrade_choice(saved: dict[str, Any]) -> dict[str, Any]:
 
 def upgrade_rule_state(saved: dict[str, Any]) -> dict[str, Any]:
     """Return the `saved` state of a `RuleOptimizer` with all of today's entries."""
-    return ADDED_TO_RULE_STATES | saved
+    respelled = {key: _with_upgraded_ratios(saved[key]) for key in ("settings", "worker")}
+    return ADDED_TO_RULE_STATES | saved | respelled
+
+
+def _with_upgraded_ratios(node: Any) -> Any:
+    """Respell the compressors in a rule's settings, and in its worker's memory of messages."""
+    if isinstance(node, dict):  # the other entries of a worker hold the rule's own values
+        return node | {"memory": _with_upgraded_ratios(node["memory"])}
+    if isinstance(node, list):
+        return [_with_upgraded_ratios(child) for child in node]
+    return upgrade_ratios(node) if isinstance(node, str) else node

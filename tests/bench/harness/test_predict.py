@@ -61,7 +61,9 @@ HYPERCUBE = "bsp / gossip:hypercube / identity / whole / sgd:0.1"
 
 
 def job(line: str, n: int, **options: object) -> Run:
-    return Run(Variant.parse(line), problem("breast_cancer", n, 0, **options), 3, eval_every=1)
+    return Run(
+        Variant.parse(line).with_gamma(), problem("breast_cancer", n, 0, **options), 3, eval_every=1
+    )
 
 
 @pytest.mark.slow
@@ -108,7 +110,7 @@ def test_a_staged_compressor_costs_as_much_as_its_current_stage(where, staged, c
 )
 def test_bytes_of_layer_aware_compressors(where, compression):
     line = f"bsp / {where.format(compression)} / sgd:1"
-    run = Run(Variant.parse(line), problem("digits_mlp", 3), 2, eval_every=1)
+    run = Run(Variant.parse(line).with_gamma(), problem("digits_mlp", 3), 2, eval_every=1)
     clock, curve = cost_per_round(run), simulate(run)[0].curve
     assert (curve["bytes"] == clock.bytes * curve["clock"]).all()
     assert (curve["messages"] == clock.messages * curve["clock"]).all()

@@ -118,7 +118,8 @@ def train_to_target(trial: Trial, cluster: Cluster, target: float) -> Cost:
 @np.errstate(over="ignore", invalid="ignore")
 def round_time(trial: Trial, cluster: Cluster, rounds: int = TIMED_ROUNDS) -> float:
     """Return the mean time of the first `rounds`."""
-    run = replace(trial.run_on(cluster), rounds=rounds)
+    run = trial.run_on(cluster)
+    run = replace(run, variant=run.variant.with_gamma(), rounds=rounds)
     results = simulate(run, cluster.network(run.problem, trial.setting.ranks_per_host))
     return max(result.train_seconds for result in results) / rounds
 

@@ -75,7 +75,7 @@ def run_trial(trial: Trial) -> Outcome:
     problem = cast(HardProblem, job.problem)
     with warnings.catch_warnings(record=True, action="default") as caught:
         try:
-            simulate(job)
+            simulate(replace(job, variant=job.variant.with_gamma()))
             errors = problem.mean_errors(trial.horizons)
         except Diverged:
             errors = None

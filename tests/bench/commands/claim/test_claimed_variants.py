@@ -49,7 +49,7 @@ def error_falls(variant):
     errors = []
     for rounds in (SHORT_RUN, LONG_RUN):
         job = mpiddl.Run(
-            f"{variant} / sgd:{1 / np.sqrt(rounds)}",
+            mpiddl.Variant.parse(f"{variant} / sgd:{1 / np.sqrt(rounds)}").with_gamma(),
             problem,
             rounds,
             eval_every=rounds // 8,
