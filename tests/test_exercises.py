@@ -65,6 +65,14 @@ def test_2_equal_data_remove_the_drift(tmp_path):
     assert "| `replicated` | {:.2f} | {:.2f} |".format(*relative_gaps(printed)) in answer(2)
 
 
+def test_2_weights_reach_the_least_loss_of_unequal_clients():
+    (program,) = (block for block in blocks(lesson(2), "python") if "weight=" in block)
+    jobs = [launch(2, ["-c", code]) for code in (program, program.replace(*edit_of(2)))]
+    losses = [job.out.split()[-1] for job in jobs]
+    assert losses == ["0.25", "0.09"]
+    assert has_numbers(answer(2), *losses)
+
+
 def test_3_asp_follows_the_last_worker():
     # In place of the exercise's sleep, worker 0 waits until the others are `lead` steps ahead.
     def slowest(lead):

@@ -31,7 +31,8 @@ from mpiddl.checkpoint.stored_arrays import write_array
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.system.symlinks import remove_link
 
-VERSION = 1
+VERSION = 2  # adds the workers' weights, which a reader of version 1 would leave out of means
+READABLE_VERSIONS = 1, VERSION
 MANIFEST = "mpiddl-checkpoint.json"
 MODEL_FILE = "model.npz"
 LOOP_KEY = "owner"  # of the training loop's state in a rank's file
@@ -178,10 +179,10 @@ class CheckpointFolder:
 
         try:
             manifest: dict[str, Any] = json.loads(path.read_bytes())
-            if manifest["version"] != VERSION:
+            if manifest["version"] not in READABLE_VERSIONS:
                 raise CheckpointError(
                     f"{path} has format version {manifest['version']!r}, but this mpiddl reads "
-                    f"version {VERSION}: upgrade mpiddl"
+                    f"versions up to {VERSION}: upgrade mpiddl"
                 )
             for key, kind in (("serial", int), ("settings", dict), ("files", dict)):
                 if not isinstance(manifest[key], kind):

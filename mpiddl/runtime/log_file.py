@@ -10,6 +10,7 @@ Idea    The n workers' gradients g_i have independent noise. With u_i = g_i - me
 
         where sigma2 is the variance within a shard and zeta2 = mean |grad f_i - grad f|^2. The
         third holds as far as the differences between the shards persist between probes.
+        If the workers have weights w_i, all means are weighted, and n = (sum w_i)^2 / sum w_i^2.
 """
 
 import math
@@ -17,7 +18,7 @@ import os
 import warnings
 import weakref
 from bisect import bisect_left
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -60,6 +61,7 @@ class LogFile:
     def __init__(self, path: Path) -> None:
         self.path = path.resolve()
         self.has_shared_model = False
+        self.shares: Sequence[float] = ()  # of weighted workers
         self._latest: dict[int, WorkerRecord] = {}
         self._probes: dict[int, tuple[Array, Array]] = {}  # not yet in a row
         self._deviations: dict[int, Array] = {}  # u_i of the last probe
@@ -102,8 +104,9 @@ class LogFile:
         self._probes.update({worker: one.probe for worker, one in records.items() if one.probe})
 
         steps, seconds, sent, *_ = zip(*self._latest.values(), strict=True)
-        total = sum(record.losses[0] for record in records.values())
-        count = sum(record.losses[1] for record in records.values())
+        shares = self._shares_of(records)
+        total = sum(share * records[worker].losses[0] for worker, share in shares.items())
+        count = sum(share * records[worker].losses[1] for worker, share in shares.items())
         row = {
             "step": sum(steps) // len(steps) if mean_step else max(steps),
             "seconds": round(max(seconds), 6),
@@ -135,20 +138,32 @@ class LogFile:
             self._write(row)
             self.close()
 
+    def _shares_of(self, workers: Iterable[int]) -> dict[int, float]:
+        """Return the weights of `workers`. One of weight 0 is left out: its loss may be NaN."""
+        shares = {worker: self.shares[worker] if self.shares else 1 for worker in workers}
+        return {worker: share for worker, share in shares.items() if share}
+
     def _estimates(self, probes: Mapping[int, tuple[Array, Array]]) -> dict[str, float]:
-        _, distances = _centered([model for model, _ in probes.values()])
-        columns: dict[str, float] = {"consensus2": np.vdot(distances, distances) / len(probes)}
-        gradients = {worker: gradient for worker, (_, gradient) in probes.items() if gradient.size}
-        if (n := len(gradients)) < 2:
+        if not (shares := self._shares_of(probes)):
+            return {}
+        models = _centered({worker: probes[worker][0] for worker in shares}, shares)
+        columns: dict[str, float] = {"consensus2": models.squares / sum(shares.values())}
+
+        shares = {worker: share for worker, share in shares.items() if probes[worker][1].size}
+        total = sum(shares.values())
+        n = total**2 / sum(share**2 for share in shares.values()) if shares else 0
+        if len(shares) < 2 or n <= 1:
             return columns
-        mean, deviations = _centered(list(gradients.values()))
-        variance = np.vdot(deviations, deviations) / (n - 1)
+        gradients = _centered({worker: probes[worker][1] for worker in shares}, shares)
+        variance = gradients.squares / (total - total / n)
+
         last = self._deviations
-        self._deviations = dict(zip(gradients, deviations, strict=True))
-        if last.keys() == gradients.keys():
-            columns["heterogeneity"] = sum(u @ last[k] for k, u in self._deviations.items()) / n
-        norm2 = mean @ mean - variance / n
-        return columns | {"grad_norm2": norm2, "grad_variance": variance, "workers": n}
+        self._deviations = gradients.deviations
+        if last.keys() == shares.keys():
+            products = (shares[k] * (u @ last[k]) for k, u in gradients.deviations.items())
+            columns["heterogeneity"] = sum(products) / total
+        norm2 = gradients.mean @ gradients.mean - variance / n
+        return columns | {"grad_norm2": norm2, "grad_variance": variance, "workers": len(shares)}
 
     def _write(self, row: Mapping[str, float | None]) -> None:
         step = int(row["step"] or 0)
@@ -186,10 +201,21 @@ def _cell(value: float | None) -> str:
     return str(value) if isinstance(value, int) else f"{value:.9g}"
 
 
-def _centered(vectors: list[Array]) -> tuple[Array, Array]:
-    """Return the mean (m,) and the deviations (n, m), which are exactly 0 for equal vectors."""
-    deviations = np.array(vectors)
-    deviations -= vectors[0]
-    shift = deviations.sum(axis=0) / len(vectors)
+class _Centered(NamedTuple):
+    """A `mean` (m,), the `deviations` (m,) from it, and the weighted sum of `squares`."""
+
+    mean: Array
+    deviations: dict[int, Array]
+    squares: float
+
+
+def _centered(vectors: Mapping[int, Array], shares: Mapping[int, float]) -> _Centered:
+    """Center the workers' `vectors` (m,). The deviations are exactly 0 for equal vectors."""
+    first, *_ = vectors.values()
+    weights = np.array([[shares[worker]] for worker in vectors])
+    deviations = np.array(list(vectors.values()))
+    deviations -= first
+    shift = (weights * deviations).sum(axis=0) / weights.sum()
     deviations -= shift
-    return vectors[0] + shift, deviations
+    squares = np.vdot(weights * deviations, deviations)
+    return _Centered(first + shift, dict(zip(vectors, deviations, strict=True)), squares)

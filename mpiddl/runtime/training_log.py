@@ -214,6 +214,7 @@ class _Collector:
 
     def __init__(self, core: Core, file: LogFile, size: int) -> None:
         self.file = file
+        file.shares = core.shares
         self.size = size
         self.comm = core.comm.uncounted()
         self.latest_only = core.variant.timing_dependent

@@ -69,8 +69,8 @@ def test_damaged_checkpoints_fall_back_on_the_kept_ones(workers, tmp_path, capsy
 @pytest.mark.usefixtures("keep_three")
 def test_a_lost_manifest_falls_back_but_a_newer_format_does_not(tmp_path):
     steps_after([1, "save"] * 2, tmp_path)
-    (tmp_path / MANIFEST).write_text('{"version": 2}')
-    with pytest.raises(CheckpointError, match="version 2"):
+    (tmp_path / MANIFEST).write_text('{"version": 99}')
+    with pytest.raises(CheckpointError, match="version 99"):
         steps_after(["load"], tmp_path)
     (tmp_path / MANIFEST).unlink()
     assert steps_after(["load", 5, "save", "load"], tmp_path) == 6

@@ -291,7 +291,7 @@ DAMAGE = {
     "rank-1.npz is missing": ("*/rank-1.npz", lambda p: p.unlink()),
     "json is truncated": ("*.json", lambda p: p.write_text(p.read_text()[:40])),
     "json is truncated or damaged": ("*.json", lambda p: p.write_text("[1]")),
-    "version 2": ("*.json", lambda p: p.write_text('{"version": 2}')),
+    "version 99": ("*.json", lambda p: p.write_text('{"version": 99}')),
     "snapshots-1.bin is truncated or damaged": ("*-1.bin", flip),
 }
 
