@@ -52,11 +52,12 @@ class WorstCase:
 
 
 def exact_ratios(trial: Trial) -> Floats:
-    """Return the exact measured / bound at T = H, 2 H, .., for a linear and admissible trial."""
+    """Return the exact measured / bound at each admitted T = H, 2 H, .., for a linear trial."""
     theorem = THEOREMS[trial.theorem]
     values = trial.values()
     errors = moments(trial).bounded_quantity(theorem.measure, values)
-    horizons = np.arange(trial.H, trial.T + 1, trial.H)
+    rounds = range(trial.H, trial.T + 1, trial.H)
+    horizons = np.array([T for T in rounds if not theorem.violated_conditions(**values | {"T": T})])
     bounds = np.array([theorem.at(**{**values, "T": int(steps)}) for steps in horizons])
     ratios: Floats = errors[horizons - 1] / bounds
     return ratios

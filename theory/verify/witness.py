@@ -10,7 +10,7 @@ proof cannot be fitted to them: changing it changes them. The runs use `simulate
 import hashlib
 import math
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property, lru_cache
 from typing import Any
@@ -52,6 +52,11 @@ _INTEGER_RANGES = {
 # A longer formula in these symbols could be right for all of their values above, and for no other.
 _MAX_OCCURRENCES = 2
 _INTEGERS = [workers, *(LOCALS[x] for x in (*_INTEGER_RANGES, "T", "t", "k") if x in LOCALS)]
+# The parameters that a run can take from a single point of the domain.
+_COUNTS = {workers.name, *_INTEGER_RANGES}
+_REALS = {"mom", "a", choices.CONSENSUS_STEP}
+
+Fixed = tuple[tuple[str, float], ...]  # values of parameters, by name
 
 
 @dataclass(frozen=True)
@@ -134,17 +139,23 @@ def fingerprint(facts: Facts) -> str:
     return hashlib.sha256(repr(conditions).encode()).hexdigest()
 
 
+def fixed_parameters(point: Mapping[sp.Symbol, sp.Expr]) -> Fixed:
+    """Return the algorithm's parameters to which `point` gives a number."""
+    counts = [(x.name, int(y)) for x, y in point.items() if x.name in _COUNTS and y.is_Integer]
+    reals = [(x.name, float(y)) for x, y in point.items() if x.name in _REALS and y.is_Rational]
+    return (*counts, *reals)
+
+
 @lru_cache(maxsize=16)
 def generic_runs(
-    setting: ProofSetting, identical: bool, seed: str = ""
+    setting: ProofSetting, identical: bool, seed: str = "", fixed: Fixed = ()
 ) -> tuple[SimulatedRun, ...]:
     """Run the recursion with parameters drawn from `seed`; with `identical`, all f_i = f."""
     rng = random.Random(seed)
     counts = {name: rng.sample(allowed, _RUNS) for name, allowed in _INTEGER_RANGES.items()}
-    return tuple(
-        _run(setting, identical, {name: drawn[i] for name, drawn in counts.items()}, rng, i > 0)
-        for i in range(_RUNS)
-    )
+    given = {"n" if name == workers.name else name: value for name, value in fixed}
+    chosen = ({name: drawn[i] for name, drawn in counts.items()} | given for i in range(_RUNS))
+    return tuple(_run(setting, identical, x, rng, i > 0) for i, x in enumerate(chosen))
 
 
 def _run(
@@ -154,10 +165,10 @@ def _run(
     rng: random.Random,
     asymmetric: bool,
 ) -> SimulatedRun:
-    """Run the recursion once with the `chosen` integers, and random values for other symbols."""
+    """Run the recursion once with the `chosen` values, and random ones for other symbols."""
     # A symbol that does not affect the run gets an arbitrary value, never a neutral one like H = 1.
     values: dict[str, Any] = {name: rng.uniform(0.3, 0.8) for name in (*MEANING, "growth")}
-    chosen = chosen | {"a": rng.uniform(9, 14), "gam": rng.uniform(0.06, 0.12)}
+    chosen = {"a": rng.uniform(9, 14), "gam": rng.uniform(0.06, 0.12)} | chosen
     parameters = setting.parameters
     values |= {name: chosen[name] for name in ("n", "gam", *parameters) if name in chosen}
     if "m" in parameters:

@@ -160,7 +160,7 @@ def test_the_wrong_constant_of_the_guide_is_refused_as_shown(capsys):
     """tests/test_docs.py runs the unchanged program."""
     page = GUIDE.read_text("utf-8")
     program = blocks(page, "python")[0]
-    (change,) = blocks(page, "diff")
+    change = blocks(page, "diff")[0]
     right, wrong = (line[1:] for line in change.splitlines())
 
     exec(program.replace(right, wrong), {})

@@ -1,11 +1,10 @@
 """Divisions by 0 within a theorem's domain, and derivations at single points."""
 
-import io
+import re
 from dataclasses import replace
 
 import pytest
 import sympy as sp
-from rich.console import Console
 
 from theory.catalogue import THEOREMS, second_moment
 from theory.catalogue.shared.lemmas import residual_step, sq
@@ -14,12 +13,12 @@ from theory.proof import rules
 from theory.proof.derivation import Proof, ProofError
 from theory.proof.forms import Scalar, Vector
 from theory.proof.lyapunov import define_lyapunov
+from theory.statement import positive
 from theory.symbols import G2, H, L, T, delta, gam, k, m, n, s, t
 from theory.theorem import Case
-from theory.verify.boundary import derive_at_points, not_derived, point_text
+from theory.verify.boundary import derive_at_points, point_text
 from theory.verify.check import check, run_derivation
-from theory.verify.exposition import show
-from theory.verify.report import json_types
+from theory.verify.divisions import division_failures
 
 SGD = replace(THEOREMS["bsp-nonconvex"], tuned=None, reductions=())
 SSP = replace(THEOREMS["ssp-shards"], tuned=None, reductions=())
@@ -42,6 +41,11 @@ def with_young(weight):
     return derive
 
 
+def divisors(proof):
+    """Return the factors that are reported as possibly 0."""
+    return {re.search("divides by (.*?), which", x)[1] for x in division_failures(proof)}
+
+
 def derivations(theorem):
     general, _ = run_derivation(theorem, theorem.cases[0])
     at_points, failures = derive_at_points(theorem, general)
@@ -55,6 +59,7 @@ def derivations(theorem):
     [
         *((f"ef-sgd-{kind}", []) for kind in ("nonconvex", "convex", "sc", "sc-gap")),
         ("ef21", []),
+        *((f"async-{kind}", []) for kind in ("nonconvex", "convex", "sc-gap")),
         ("ssp-shards", ["s = 0"]),
         ("ssp-shards-convex", ["s = 0"]),
         ("one-peer-exp", ["m = 0 and n = 1"]),
@@ -64,26 +69,34 @@ def derivations(theorem):
 def test_the_points_that_readers_try_first_are_derived(name, points):
     proofs = derivations(THEOREMS[name])
     assert [point_text(proof) for proof in proofs[1:]] == points
-    assert not_derived(proofs) == (("gam*mu = 1",) if name == "one-peer-sc" else ())
+    assert not any(map(divisors, proofs))
+
+
+@pytest.mark.parametrize("name", ["async-nonconvex", "async-convex", "async-sc-gap"])
+def test_the_asynchronous_theorems_admit_one_worker_without_staleness(name):
+    values = dict.fromkeys(("Rw", "Cw", "Mw", "Dw", "zmax2", "zsmax2"), 0)
+    values |= dict.fromkeys(("Pw", "pi1", "pi2", "pimax", "L", "mu", "Delta", "R2", "sigma2"), 1)
+    assert THEOREMS[name].at(**values, gam=0.1, T=100) > 0
 
 
 @pytest.mark.parametrize(
     ("weight", "conditions", "points"),
     [
-        (1 - delta, (), ("delta = 1",)),
+        (1 - delta, (), ("1 - delta",)),
         (1 - delta, (delta < 1,), ()),
-        (sp.sqrt(G2) * (H - 1), (), ("G2 = 0", "H = 1")),
+        (sp.sqrt(G2) * (H - 1), (), ("G2", "H - 1")),
+        (sp.sqrt(G2) * (H - 1), (*positive(G2), H > 1), ()),
         (1 - sp.sqrt(1 - delta), (), ()),
-        (k, (), ("k = 0",)),
+        (k, (), ("k",)),
         (t + 1, (), ()),
         (sp.log(T + 1), (), ()),
-        (sp.log(G2 + 1), (), ("log(G2 + 1) = 0",)),
+        (sp.log(G2 + 1), (), ("log(G2 + 1)",)),
     ],
 )
 def test_a_divisor_is_named_if_it_can_be_zero(weight, conditions, points):
     proof = Proof(Domain(conditions))
     proof.axiom("young", h, g, weight)
-    assert set(not_derived([proof])) == set(points)
+    assert divisors(proof) == set(points)
 
 
 @pytest.mark.parametrize(("symbol", "value"), [(t, 0), (k, 0), (H, k + 1)])
@@ -98,19 +111,10 @@ def test_the_lemma_on_residuals_keeps_the_labels_that_lists_of_mutants_refer_to(
     assert (proof.new_label("young"), proof.new_label("square")) == ("young#2", "square#1")
 
 
-@pytest.mark.slow
-def test_an_untested_statement_still_names_its_point_that_is_not_derived():
-    conditions = (*SGD.conditions, n >= 10**6)
-    report = checked(SGD, derive=with_young(n - 10**6), conditions=conditions)
-    assert report.ok
-    assert report.untested
-    assert "n = 1000000" in report.verdict
-
-
 def test_a_condition_that_numpy_cannot_evaluate_leaves_the_lines_untested():
     report = checked(SGD, conditions=(*SGD.conditions, sp.Contains(n, sp.FiniteSet(2, 8))))
     assert report.ok
-    assert report.untested
+    assert report.lines.untested
 
 
 def test_a_divisor_is_named_behind_a_name_and_after_it_cancels():
@@ -121,25 +125,60 @@ def test_a_divisor_is_named_behind_a_name_and_after_it_cancels():
     proof.isolate(
         proof.substitute(proof.known_value(Scalar("S"), named), product, Scalar("S")), sq(h)
     )
-    assert not_derived([proof]) == ("G2 = 0",)
+    assert divisors(proof) == {"G2"}
+
+
+@pytest.mark.parametrize("conditions", [(n >= 9, n <= 9), (T >= 1000, T <= 1000)])
+def test_two_conditions_that_leave_one_value_do_not_prove_every_sign(conditions):
+    domain = Domain(conditions)
+    assert all(domain.nonnegative(c.gts - c.lts) for c in conditions)
+    assert not domain.nonnegative(sp.S.NegativeOne)
+    assert not domain.nonnegative(-gam)
 
 
 @pytest.mark.slow
-def test_the_printed_proof_and_the_report_name_a_point_that_is_not_derived():
-    theorem = replace(SGD, derive=with_young(n - 1))
-    report = checked(theorem)
-    assert report.ok
-    assert json_types(report)["not_derived"] == ["n = 1"]
+@pytest.mark.parametrize(
+    ("divisor", "point"), [(n - 1, (n, 1)), (1 - gam * L, (gam * L, 1)), (G2, (G2, 0))]
+)
+def test_a_division_is_refused_until_its_point_is_derived_or_excluded(divisor, point):
+    def derive(proof):
+        return (SGD.derive if proof.is_at(*point) else with_young(divisor))(proof)
 
-    for shown, is_named in ((theorem, True), (SGD, False)):
-        console = Console(file=io.StringIO())
-        show(console, shown)
-        assert ("not derived where n = 1" in console.file.getvalue()) == is_named
+    def at_another_point(proof):
+        return (SGD.derive if proof.is_at(point[0], 2) else with_young(divisor))(proof)
+
+    theorem = replace(SGD, conditions=(gam * L <= 1,), derive=with_young(divisor))
+    assert "may be 0" in checked(theorem).verdict
+    assert "may be 0" in checked(theorem, derive=at_another_point).verdict
+    assert checked(theorem, derive=derive).ok
+    assert checked(theorem, conditions=(gam * L <= 1, *positive(divisor))).ok
+
+
+def test_a_point_that_cannot_be_solved_for_is_refused():
+    with pytest.raises(ProofError, match="linear"):
+        Proof(Domain()).is_at(gam**2 + gam, 1)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", ["divides", "other bound", "assumes"])
-def test_a_faulty_derivation_at_a_point_leaves_it_not_derived(fault):
+@pytest.mark.parametrize(
+    ("parameter", "value", "holds"), [(H, 1, True), (H, 2, False), (n, 1, True), (n, 2, False)]
+)
+def test_side_conditions_are_tested_at_the_point(parameter, value, holds):
+    theorem = replace(THEOREMS["local-sgd-nonconvex"], tuned=None, reductions=())
+
+    def derive(proof):
+        if proof.is_at(parameter, value):  # the models do not differ
+            proof.known_value(sq(Vector.deviation("x")), sp.S.Zero)
+        return theorem.derive(proof)
+
+    report = check(replace(theorem, derive=derive), mutants=False, search=None, lines=None)
+    assert report.ok == holds
+    assert holds or "side condition fails" in report.verdict
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["divides", "other bound", "assumes", "unknown axiom"])
+def test_a_faulty_derivation_at_a_point_is_refused(fault):
     def derive(proof):
         bound = SSP.derive(proof)
         if proof.is_at(s, 0):
@@ -147,14 +186,16 @@ def test_a_faulty_derivation_at_a_point_leaves_it_not_derived(fault):
                 proof.axiom("young", h, g, 1 / s)
             elif fault == "assumes":
                 proof.axiom("heterogeneity", Vector.deviation("w"))
+            elif fault == "unknown axiom":
+                proof.axiom("misspelled")
             else:
                 claim = proof.relax(proof.use_bound(sq(h), bound, "so"), Scalar("1"), sp.Integer(2))
                 return proof.isolate(claim, sq(h))
         return bound
 
     report = checked(SSP, derive=derive)
-    assert report.ok
-    assert report.not_derived == ("s = 0",)
+    assert not report.ok
+    assert "at s = 0" in report.verdict
 
 
 @pytest.mark.slow

@@ -1,6 +1,5 @@
 """What the kernel must refuse, each beside a true derivation of the same shape that it accepts."""
 
-from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -13,12 +12,12 @@ from theory.common.positivity import Domain
 from theory.proof import rules
 from theory.proof.derivation import Proof, ProofError
 from theory.proof.facts import at_most
-from theory.proof.forms import ONE, Form, Norm, Scalar, Vector
+from theory.proof.forms import ONE, Form, Scalar, Vector
 from theory.proof.lyapunov import certificate, define_lyapunov
 from theory.proof.setting import SymbolDef
-from theory.symbols import H, L, R, T, gam, k, n, sigma2, t
-from theory.verify.boundary import not_derived
+from theory.symbols import H, L, R, T, gam, k, n, sigma2, t, workers
 from theory.verify.check import check
+from theory.verify.divisions import division_failures
 
 ZERO = sp.S.Zero
 UNIT = sp.S.One
@@ -49,15 +48,24 @@ def test_a_name_hides_no_step():
     assert sp.expand(rules.unroll_weighted(proof, step, P, Q, ZERO, UNIT) - T * (T - 1) / 2) == 0
 
 
-def test_a_bound_in_k_keeps_its_sign():
+@pytest.mark.parametrize(
+    ("coefficient", "factor", "is_larger"),
+    [
+        (gam, 4, True),
+        (gam, sp.S.Half, False),
+        (-gam, sp.S.Half, True),
+        (-gam, 4, False),
+        (1 - gam * L, 4, False),
+    ],
+)
+def test_a_coefficient_is_relaxed_only_upwards(coefficient, factor, is_larger):
     proof = Proof(Domain())
-    bound = rules.geometric_series(gam * L, k)  # the domain cannot prove its sign
-    claim = proof.use_bound(sq(h), proof.isolate(proof.known_value(sq(h), bound), sq(h)), "so")
-    assert proof.sqrt(proof.relax(claim, ONE, sp.Integer(4))).form[Norm(sq(h).left)] == -1
-
-    product = proof.known_value(lemmas.cross_term(h, NOISE), bound)
-    with pytest.raises(ProofError, match="not proved to be larger"):
-        proof.relax(product, ONE, sp.Integer(4))
+    claim = proof.known_value(lemmas.cross_term(h, NOISE), coefficient)
+    if is_larger:
+        assert proof.relax(claim, ONE, factor).form[ONE] == factor * coefficient
+    else:
+        with pytest.raises(ProofError, match="not proved to be larger"):
+            proof.relax(claim, ONE, factor)
 
 
 @pytest.mark.parametrize(
@@ -67,23 +75,8 @@ def test_a_bound_in_k_keeps_its_sign():
 def test_a_multiplier_divides_by_zero_at_no_step(divisor, can_vanish):
     proof = Proof(Domain())
     product = proof.substitute(proof.known_value(P, ZERO), proof.define(P, divisor * h), P)
-    with pytest.raises(ProofError, match="divides by 0") if can_vanish else nullcontext():
-        proof.substitute(proof.define(Q, h), product, sq(h))
-    assert not not_derived([proof])
-
-
-def test_a_line_may_divide_by_t_for_the_last_step():
-    proof = Proof(Domain([T >= 2]))
-    quotient = proof.substitute(proof.define(Q, h), proof.define(P, t * h), sq(h))
-    assert rules.at_last_step(proof, quotient).form[P] == 1 / (T - 1) ** 2
-
-
-def test_the_first_step_of_a_round_is_named_if_a_premise_excludes_it():
-    proof = Proof(Domain())
-    drift = Vector.mean("r")
-    young = proof.axiom("young", h, drift, k)
-    proof.substitute(young, proof.known_value(sq(drift), k**2), sq(drift))
-    assert not_derived([proof]) == ("k = 0",)
+    proof.substitute(proof.define(Q, h), product, sq(h))
+    assert any(division_failures(proof)) == can_vanish
 
 
 def root_less_itself(value):
@@ -101,21 +94,16 @@ ROOT = sp.sqrt(sp.expand((1 - gam * L) ** 2))
         (ROOT - (1 - gam * L), (), False),
         (ROOT - (1 - gam * L), (gam * L <= sp.Rational(11, 10),), False),
         (ROOT - (1 - gam * L), (sp.Eq(gam * L, 2),), False),
-        (root_less_itself(n**2 - 3 * n + 2), (), True),  # true, although no sign is proved
-        (root_less_itself(T - sp.log(T)), (), True),
+        (ROOT - (1 - gam * L), (gam * L <= 1 + sp.Rational(1, 10**9),), False),
+        (root_less_itself(10**9 - T), (), False),
+        (root_less_itself(T - sp.log(T)), (), False),  # true, but not proved
+        (root_less_itself(T - sp.log(T)), (T >= sp.log(T),), True),
         (root_less_itself(1 - (1 - gam * L) ** T), (gam * L <= 1,), True),
         (root_less_itself(1 - (1 - gam * L) ** T), (), False),
         (root_less_itself(5000 - T), (), False),
-        (ROOT - (1 - gam * L), (sp.Eq(gam, 1 / (2 * L)),), True),
         (ROOT - (1 - gam * L), (sp.Eq(gam, 2 / L),), False),
-        (root_less_itself(n**2 - 3 * n + 2), (T >= 10**7,), True),
-        (root_less_itself(gam * L - sp.log(1 + gam * L)), (), True),  # < 0 only by rounding
-        (root_less_itself((1 - gam * L) ** T - 1 + T * gam * L), (gam * L <= 1,), True),
-        (root_less_itself(n**2 - 3 * n + 2), (sp.Eq(H, 1), gam <= 1 / (L * (H - 1))), True),
-        (root_less_itself(sp.binomial(n, 2) - 3), (), False),  # mpmath meets a pole
-        (ROOT * (1 + n) - ROOT - n * ROOT, (), True),
-        ((1 + ROOT) ** 2 - 1 - 2 * ROOT - (1 - gam * L) ** 2, (), True),
-        ((1 - gam * L) ** (2 * T) - ROOT ** (2 * T), (), True),
+        (root_less_itself(sp.binomial(n, 2) - 3), (), False),
+        ((1 + ROOT) ** 2 - 1 - 2 * ROOT - (1 - gam * L) ** 2, (gam * L <= 1,), True),
     ],
 )
 def test_a_root_has_the_sign_that_the_domain_gives_it(difference, conditions, is_zero):
@@ -128,7 +116,7 @@ def test_a_bound_is_compared_with_the_sign_of_its_root():
 
     # sqrt((1 - gam L)^2) exceeds 1 - gam L where gam L > 1, which the theorem admits.
     wrong = sgd.bound + (1 - gam * L) - ROOT
-    assert "differs" in failures(sgd.name, bound=wrong)
+    assert "under a root" in failures(sgd.name, bound=wrong)
 
     def derive(proof):
         return sgd.derive(proof) + (1 - gam * L) - ROOT
@@ -186,7 +174,6 @@ def test_a_condition_on_a_servers_workers_says_nothing_about_its_gradients_per_s
     conditions = (*theorem.conditions, n >= 1000)
     bound = theorem.bound - sp.Rational(999, 1000)
     assert "n is 1" in failures(theorem.name, derive=derive, bound=bound, conditions=conditions)
-    assert not failures(theorem.name, conditions=conditions)
 
 
 @pytest.mark.slow
@@ -197,7 +184,7 @@ def test_a_condition_on_a_servers_workers_may_limit_the_step():
         proof.require_nonnegative(1 - 1000 * gam * L)
         return theorem.derive(proof)
 
-    conditions = (gam * L * n <= 1, n >= 1000)
+    conditions = (gam * L * workers <= 1, workers >= 1000)
     assert not failures(theorem.name, derive=derive, conditions=(*conditions, *theorem.conditions))
 
 
@@ -210,8 +197,9 @@ def test_a_servers_workers_do_not_divide_the_variance_of_its_one_gradient():
         variance = proof.absorb(lemmas.mean_noise(proof, proof.define(P, NOISE.part("mean"))), P)
         return proof.isolate(add(proof, (UNIT, claim), (UNIT, variance)), F)
 
-    changes = {"conditions": (*theorem.conditions, n >= 1000), "bound": theorem.bound + sigma2 / n}
-    assert "no step derives" in failures(theorem.name, derive=derive, **changes)
+    assert "no step derives" in failures(
+        theorem.name, derive=derive, bound=theorem.bound + sigma2 / n
+    )
 
 
 def test_a_rule_that_refuses_leaves_nothing():

@@ -101,3 +101,11 @@ def test_the_potential_is_constant_on_the_worst_case():
     squares = (x**2).sum(axis=-1), (oracle.gradient(x) ** 2).sum(axis=-1)
     v = squares[0] + 2 * s * oracle.value(x) + s * (s + 1) * squares[1]
     np.testing.assert_allclose(v, v[0], rtol=1e-12)
+
+
+def test_a_multiplier_may_be_a_python_number():
+    proof = Proof(Domain())
+    square = proof.axiom("square", Vector.mean("u"))
+    total = certificate(proof, 3 * square.form, {"once": (1, square), "twice": (2, square)})
+    assert total.form == 3 * square.form
+    assert not proof.unproved_steps

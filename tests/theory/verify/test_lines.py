@@ -3,12 +3,10 @@
 import re
 from dataclasses import replace
 from functools import partial
-from io import StringIO
 
 import numpy as np
 import pytest
 import sympy as sp
-from rich.console import Console
 
 from theory.catalogue import THEOREMS
 from theory.catalogue.shared import lemmas
@@ -20,12 +18,12 @@ from theory.proof.runs import dot, sq_norm
 from theory.proof.setting import SymbolDef
 from theory.statement import Assumption
 from theory.symbols import Delta, H, L, T, delta, gam, k, mu, n, s, sigma2, t, tau, workers
-from theory.verify import command, error_rate
+from theory.verify import error_rate
 from theory.verify.check import check, run_derivation
 from theory.verify.lines import verdict
 from theory.verify.lines.meaning import Meaning
 from theory.verify.lines.verdict import evaluate_lines
-from theory.verify.report import TheoremReport
+from theory.verify.search.climb import search_statement
 
 SGD = THEOREMS["bsp-nonconvex"]
 STEP, PHASE, READ_PHASE, SLOPE, WORST = map(Scalar, ("step", "phase", "read", "slope", "worst"))
@@ -234,7 +232,6 @@ def test_a_line_without_notation_is_untested():
 
     assert report.ok
     assert report.lines.num_tested == report.lines.num_lines - 1
-    assert not report.untested
     assert report.verdict.splitlines()[0] == "accepted"
     assert "arbitrary" in report.verdict
 
@@ -248,25 +245,42 @@ def test_a_notation_for_other_sizes_is_tested_at_those():
 
 
 @pytest.mark.slow
-def test_the_first_line_says_if_nothing_tested_the_statement():
-    report = check(variant("gd-convex", n >= 10**6), mutants=False)
+@pytest.mark.parametrize(
+    ("name", "condition"),
+    [("bsp-convex", n >= 10**6), ("bsp-sc-sampling", T >= 10**5), ("dpsgd-sc-atc", T >= 10**5)],
+)
+def test_a_statement_that_nothing_can_test_is_refused_for_its_size(name, condition):
+    theorem = variant(name, condition)
+    report = check(theorem, mutants=False)
+
+    assert report.is_derived
+    assert not report.ok
+    assert "size" in report.search.untested
+    assert "size" in report.lines.untested
+    assert "search=None" in report.verdict
+    assert check(theorem, mutants=False, search=None).ok
+
+
+def test_the_size_is_blamed_if_sampled_losses_would_meet_the_hypotheses():
+    theorem = variant("bsp-convex", T >= 10**5)
+    hypotheses = theorem.assumes - {Assumption.VARIANCE} | {Assumption.NOISE_AT_MINIMUM}
+    theorem = replace(theorem, assumes=hypotheses, bound=Delta)
+    assert "size" in evaluated(theorem, equals(STEP, t), brief=True).untested
+
+
+brief_search = partial(search_statement, thorough=False)
+OWN = sp.Symbol("own", positive=True)
+OWN_COUNT = sp.Symbol("rounds", positive=True, integer=True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("condition", [OWN <= 1, OWN > 300, T >= 1 / OWN**2, T >= OWN_COUNT])
+def test_a_constant_of_ones_own_switches_off_no_test(condition):
+    report = check(variant("bsp-convex", condition), mutants=False, search=brief_search)
 
     assert report.ok
-    assert report.lines.num_tested == 0
-    assert "not tested" in report.verdict.splitlines()[0]
-
-
-@pytest.mark.parametrize(("conditions", "is_tested"), [((), True), ((n >= 10**6,), False)])
-def test_verify_says_so_too(monkeypatch, conditions, is_tested):
-    symbolic = check(variant("gd-convex", *conditions), mutants=False, search=None)
-    report = TheoremReport("gd-convex", symbolic, (), (), None, None)
-    monkeypatch.setattr(TheoremReport, "failures", ())
-    monkeypatch.setattr(command, "_run_in_parallel", lambda _: [("gd-convex", report)])
-    out = StringIO()
-
-    command.run_tasks(Console(file=out), {"gd-convex": list})
-
-    assert ("not tested" not in out.getvalue()) == is_tested
+    assert report.lines.tests_bound
+    assert not report.search.untested
 
 
 # --- True proofs ---
@@ -297,7 +311,7 @@ BIASED = {
         variant("bsp-nonconvex", gam * L <= 1, n >= 300, **BIASED),
         variant("bsp-nonconvex", gam * L <= 1, gam * L * T >= 100, **BIASED),
         variant("bsp-nonconvex", 10**6 * gam * L <= 1, n <= 1, **BIASED),
-        variant("asgd-convex", n >= 1000),
+        variant("asgd-convex", workers >= 1000),
         variant("fedpaq-convex", H <= 2, T <= 2),
         variant("choco-sgd", H >= 20),
         variant("pipelined-sgd-convex", tau >= 17),

@@ -43,6 +43,32 @@ def test_the_example_verifies(tmp_path):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.parametrize(("least_steps", "exit_code"), [(1000, 0), (5000, 1)])
+def test_a_long_run_is_verified_only_if_it_can_be_tested(tmp_path, least_steps, exit_code):
+    source = example().replace("<= 1,)", f"<= 1, T >= {least_steps})")
+    done = verified(tmp_path, source.replace("T=200", f"T={least_steps}"), "--quick")
+
+    assert done.returncode == exit_code
+    assert ("no run can test" in done.stdout) == bool(exit_code)
+    assert "Traceback" not in done.stderr
+
+
+def test_the_example_with_a_certificate_is_accepted():
+    section = PAGE.read_text("utf-8").partition("## Add up claims")[2]
+    source = example()
+    for diff in re.findall(r"```diff\n(.*?)```", section, re.S):
+        lines = diff.splitlines(keepends=True)
+        old, new = ("".join(x[1:] for x in lines if x[0] != other) for other in "+-")
+        assert old in source
+        source = source.replace(old, new)
+
+    module = {}
+    exec(source, module)
+    report = check(module["theorem"], mutants=False, search=None)
+    assert report.ok
+    assert any("certificate" in step.rule for step in report.steps)
+
+
 def test_the_example_has_a_proof_idea_which_check_does_not_need():
     module = {}
     exec(example(), module)

@@ -283,7 +283,7 @@ def test_only_the_kernel_touches_its_private_state():
         if re.search(r"(?<!self)\._(facts|abbreviate)\b", x.read_text("utf-8"))
     }
     writers = {"derivation", "rules", "lyapunov", "gains", "roots"}
-    readers = {"basis", "boundary", "check", "declarations", "notation", "soundness"}
+    readers = {"basis", "boundary", "check", "declarations", "divisions", "notation", "soundness"}
     assert touching == writers | readers
 
 

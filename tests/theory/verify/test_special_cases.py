@@ -47,7 +47,8 @@ def test_a_tuned_value_is_tested_under_a_narrow_condition(name, condition):
 def test_a_condition_that_numpy_cannot_evaluate_is_reported_as_not_searched():
     theorem = replace(special_case("gd-convex", gam * L * sp.harmonic(T) <= 1), tuned=None)
     report = check(theorem, mutants=False)
-    assert report.ok
+    assert report.is_derived
+    assert not report.ok
     assert "harmonic" in report.search.untested
 
 

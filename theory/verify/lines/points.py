@@ -19,7 +19,7 @@ from theory.proof.runs import Array
 from theory.proof.setting import ProofSetting
 from theory.theorem import Theorem
 from theory.verify.lines.sample import MAX_STEPS, Sampler
-from theory.verify.search.instances import Inadmissible
+from theory.verify.search.instances import Inadmissible, main_obstacle
 from theory.verify.search.problems import CONSTANT
 from theory.verify.search.space import Point, Space, space_of
 
@@ -147,19 +147,20 @@ def admitted_points(sampler: Sampler, *, brief: bool) -> list[Point]:
     """Return the points that meet the hypotheses and conditions; `Inadmissible` if none does."""
     space = space_of(sampler.theorem, sampler.setting) | {"limits_step": (True, False)}
     counts = _Counts(sampler.theorem, space)
-    reasons = []
+    obstacles = []
 
     def admits(point: Point) -> bool:
         try:
             sampler.instance(point)
         except Inadmissible as reason:
-            reasons.append(str(reason))
+            obstacles.append(reason.obstacle)
             return False
         return True
 
     ordinary = next(filter(admits, _ordinary_points(space, sampler.setting, counts)), None)
     if ordinary is None:
-        raise Inadmissible(reasons[0])
+        stage, reason = main_obstacle(obstacles)
+        raise Inadmissible(reason, stage)
 
     points = [
         next(filter(admits, _changed_points(ordinary, changes, counts)), ordinary)

@@ -16,15 +16,14 @@ from theory.testbed.recursions.delayed import arrival_schedules
 from theory.testbed.recursions.simulate import gradient_draws, simulate
 from theory.theorem import Theorem
 from theory.verify.search import hypotheses
-from theory.verify.search.instances import FreshDraws, Inadmissible, Instance, instance_at
-from theory.verify.search.ratios import choose_step
+from theory.verify.search.instances import FreshDraws, Inadmissible, Instance, Stage, instance_at
+from theory.verify.search.ratios import TOO_LARGE, choose_step
 from theory.verify.search.space import Point
 
 # The limits of size. Beyond them, a line is untested.
 MAX_STEPS = 4096
 MAX_OBJECTIVES = 512  # the constants of their mixing matrix take its singular values
 MAX_ENTRIES = 80_000  # of the largest array of one run
-TOO_LARGE = "the conditions need runs beyond the limit of size"
 
 _TOTAL_ENTRIES = 32 * MAX_ENTRIES  # of that array in all runs, which limits the memory
 _FURTHER_ROUNDS = 2  # after T and any delay, since a name may look ahead to the next round
@@ -87,10 +86,11 @@ class Sampler:
         instance = _continued(instance_at(point, self.theorem, self.setting))
         is_too_long = instance.T > MAX_STEPS
         if is_too_long or instance.objectives > MAX_OBJECTIVES or _entries(instance) > MAX_ENTRIES:
-            raise Inadmissible(TOO_LARGE)
+            raise Inadmissible(TOO_LARGE, Stage.SIZE)
 
-        with _inadmissible_on_error():
+        with _inadmissible_on_error(Stage.CONSTRUCTION):
             values = _constants(instance)
+        with _inadmissible_on_error():
             hypotheses.admit(self.theorem, instance, values)
             fields = choose_step(self._conditions, self.setting, instance, values, point)
             self._require_conditions(values)
@@ -102,12 +102,12 @@ class Sampler:
 
 
 @contextmanager
-def _inadmissible_on_error() -> Iterator[None]:
+def _inadmissible_on_error(stage: Stage = Stage.STATEMENT) -> Iterator[None]:
     """Pass over an instance that has no such graph or recursion, or no value for a condition."""
     try:
         yield
     except (ValueError, TypeError, ArithmeticError) as error:  # TypeError: a complex number
-        raise Inadmissible(str(error)) from None
+        raise Inadmissible(str(error), stage) from None
 
 
 def _constants(instance: Instance) -> dict[str, float]:

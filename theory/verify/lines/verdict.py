@@ -5,6 +5,7 @@ line at that step, on many new runs and with precise coefficients.
 """
 
 import random
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -24,7 +25,7 @@ from theory.theorem import Theorem
 from theory.verify.lines.meaning import Meaning, NoValue
 from theory.verify.lines.points import admitted_points
 from theory.verify.lines.sample import Sampler
-from theory.verify.search.instances import Inadmissible
+from theory.verify.search.instances import Inadmissible, Obstacle, Stage, main_obstacle
 from theory.verify.search.space import Point
 from theory.verify.search.wording import describe_instance
 from theory.verify.settings import setting_to_run
@@ -137,7 +138,7 @@ class _LineTest:
         self._random = random.Random(seed)
         self._claims = _claims(facts)
         self._tested: set[_Claim] = set()
-        self._obstacles: dict[_Claim | None, str] = {}  # the first, for a claim or for all
+        self._obstacles: dict[_Claim | None, list[Obstacle]] = defaultdict(list)  # None: of all
         self._levels = levels
 
     def run(self, *, brief: bool) -> LinesResult:
@@ -158,13 +159,13 @@ class _LineTest:
 
         untested = [claim for claim in self._claims if claim not in self._tested]
         num_lines = len({claim.line.number for claim in self._claims})
-        why = self._obstacles.get(untested[0] if num_instances else None, "") if untested else ""
+        obstacles = self._obstacles[untested[0] if num_instances else None] if untested else []
         return LinesResult(
             num_lines=num_lines,
             num_tested=num_lines - len({claim.line.number for claim in untested}),
             num_instances=num_instances,
             tests_bound=not untested or self._tests_bound(),
-            untested=why,
+            untested=main_obstacle(obstacles).reason if obstacles else "",
             failure=failure,
         )
 
@@ -181,7 +182,7 @@ class _LineTest:
         """Yield the first runs of each instance, with what it takes to make more."""
         fields = self._setting.trial_fields
         if fields.get("problem", "least_squares") != "least_squares" or "options" in fields:
-            self._obstacles[None] = "its setting fixes the problem"
+            self._obstacles[None].append(Obstacle(Stage.STATEMENT, "its setting fixes the problem"))
             return
 
         # Unlike additive noise, that of sampled losses depends on the model, and has no bound.
@@ -202,8 +203,10 @@ class _LineTest:
     def _noting_obstacle(self, claim: _Claim | None = None) -> Iterator[None]:
         try:
             yield
-        except (Inadmissible, NoValue) as reason:
-            self._obstacles.setdefault(claim, str(reason))
+        except Inadmissible as error:
+            self._obstacles[claim].append(error.obstacle)
+        except NoValue as error:
+            self._obstacles[claim].append(Obstacle(Stage.STATEMENT, str(error)))
 
     def _runs(self, sampler: Sampler, point: Point, num_runs: int) -> list[SimulatedRun]:
         return sampler.runs(point, num_runs, seed=self._random.getrandbits(62))

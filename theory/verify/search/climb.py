@@ -7,7 +7,6 @@ import random
 from dataclasses import dataclass
 from itertools import pairwise
 from math import inf, sqrt
-from statistics import mode
 
 import numpy as np
 import sympy as sp
@@ -18,8 +17,8 @@ from theory.statement import Assumption
 from theory.symbols import L, gam, mu
 from theory.theorem import Theorem
 from theory.verify.search.hypotheses import UNMET_CONDITIONS
-from theory.verify.search.instances import Inadmissible
-from theory.verify.search.ratios import TOO_LONG, Experiment
+from theory.verify.search.instances import Inadmissible, Obstacle, main_obstacle
+from theory.verify.search.ratios import Experiment
 from theory.verify.search.regions import SOURCES, Region, rays_of, regions_of, stability_tests
 from theory.verify.search.space import Point, Space, space_of
 from theory.verify.search.wording import describe
@@ -99,11 +98,6 @@ def search_statement(theorem: Theorem, seed: int = 0, *, thorough: bool = True) 
         return _Search(theorem, setting, seed).run(thorough=thorough)
 
 
-def _main_reason(reasons: list[str]) -> str:
-    """Return the commonest obstacle, preferring one that lies in the statement."""
-    return mode([reason for reason in reasons if reason != TOO_LONG] or [TOO_LONG])
-
-
 class _Search:
     def __init__(self, theorem: Theorem, setting: ProofSetting, seed: int) -> None:
         self._theorem = theorem
@@ -111,7 +105,7 @@ class _Search:
         self._random = random.Random(seed)
         self._experiment = Experiment(theorem, setting, self._random.getrandbits(64))
         self._estimates: dict[Point, float] = {}
-        self._obstacles: dict[Point, str] = {}
+        self._obstacles: dict[Point, Obstacle] = {}
         self._best = SearchResult()
 
     def run(self, *, thorough: bool) -> SearchResult:
@@ -153,15 +147,15 @@ class _Search:
     def _result(self) -> SearchResult:
         """Return the best instance, unless a source of error could never be tried."""
         if self._best.ratio is None:
-            return SearchResult(untested=_main_reason([*self._obstacles.values()]))
+            return SearchResult(untested=main_obstacle(self._obstacles.values()).reason)
 
         admissible = [point for point, estimate in self._estimates.items() if estimate > -inf]
         for source in SOURCES:
             if self._best.refuted or any(getattr(point, source) for point in admissible):
                 continue
-            reasons = [why for point, why in self._obstacles.items() if getattr(point, source)]
-            reason = _main_reason(reasons)
-            if reasons and reason != UNMET_CONDITIONS:  # a condition may exclude it
+            obstacles = [why for point, why in self._obstacles.items() if getattr(point, source)]
+            # A condition may exclude the source.
+            if obstacles and (reason := main_obstacle(obstacles).reason) != UNMET_CONDITIONS:
                 return SearchResult(untested=f"on instances with {source}, {reason}")
         return SearchResult(self._best.ratio, self._best.instance, len(admissible))
 
@@ -226,7 +220,7 @@ class _Search:
             try:
                 sides = self._experiment.sides(point)
             except Inadmissible as reason:
-                self._obstacles[point] = str(reason)
+                self._obstacles[point] = reason.obstacle
                 self._estimates[point] = -inf
             else:
                 errors = sides.errors
@@ -243,7 +237,7 @@ class _Search:
             try:
                 sides = self._experiment.sides(point, min(errors.size or _BATCH, _MAX_BATCH))
             except Inadmissible as reason:
-                self._obstacles[point] = str(reason)
+                self._obstacles[point] = reason.obstacle
                 return
             errors = np.append(errors, sides.errors)
             is_exact = not sides.instance.is_random

@@ -14,11 +14,13 @@ The step size is chosen later, since its limit depends on those constants. A poi
 no valid trial raises `Inadmissible`, and the search passes over it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from enum import IntEnum, auto
 from functools import cache
 from math import ceil, sqrt
-from typing import Any
+from statistics import mode
+from typing import Any, NamedTuple
 
 import numpy as np
 import sympy as sp
@@ -47,8 +49,34 @@ from theory.verify.search.space import Point
 _SEPARATE_MODELS = {"H", "s", "ssp_staleness", "topology", "gossip", "moving_rate"}
 
 
+class Stage(IntEnum):
+    """What an instance is tested for, in order."""
+
+    CONSTRUCTION = auto()
+    SIZE = auto()
+    HYPOTHESES = auto()
+    STATEMENT = auto()
+
+
+class Obstacle(NamedTuple):
+    """Why an instance is passed over."""
+
+    stage: Stage
+    reason: str
+
+
 class Inadmissible(Exception):
     """The statement says nothing about an instance, or the search cannot evaluate it there."""
+
+    def __init__(self, reason: str, stage: Stage = Stage.STATEMENT) -> None:
+        super().__init__(reason)
+        self.obstacle = Obstacle(stage, reason)
+
+
+def main_obstacle(obstacles: Collection[Obstacle]) -> Obstacle:
+    """Return the commonest obstacle among the instances that got furthest."""
+    last = max(obstacle.stage for obstacle in obstacles)
+    return mode(obstacle for obstacle in obstacles if obstacle.stage == last)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -123,7 +151,7 @@ def instance_at(point: Point, theorem: Theorem, setting: ProofSetting) -> Instan
     unit = point.scale * (fields["clip"] / point.L if fields.get("clip") else 1)
     length = unit * max(point.start, point.noise, point.heterogeneity)
     if not length:
-        raise Inadmissible("nothing moves")
+        raise Inadmissible("nothing moves", Stage.CONSTRUCTION)
     direction = np.ones(point.d) if point.direction == "diagonal" else np.eye(point.d)[-1]
     start = direction * (unit * point.start / sqrt(direction.sum()))
 
@@ -178,7 +206,7 @@ def _algorithm(point: Point, setting: ProofSetting) -> dict[str, Any]:
         chosen.get("compressor", "identity"), chosen.get("k", 0), point.d
     )
     if "omega" in setting.parameters and "omega" not in values:
-        raise Inadmissible("its compressor has no omega")
+        raise Inadmissible("its compressor has no omega", Stage.CONSTRUCTION)
     return setting.fields_at(values, chosen)
 
 
@@ -200,7 +228,9 @@ def _steps(point: Point, theorem: Theorem, fields: dict[str, Any]) -> tuple[int,
     further = fields.get("delay", 0) + (0 if is_average(theorem.measure) else 1)
     steps = period * ceil((horizon + further) / period)
     if is_weighted and steps != horizon:
-        raise Inadmissible("the weights are known only for averages over a whole run")
+        raise Inadmissible(
+            "the weights are known only for averages over a whole run", Stage.CONSTRUCTION
+        )
 
     warmup = fields.get("warmup", 0)
     return warmup + horizon, warmup + steps
@@ -242,7 +272,7 @@ def _piecewise(
     curvatures = weights * (point.L * _spectrum(point.condition, point.d))
     of_mean = curvatures.sum(axis=0) / len(pattern)
     if of_mean.min() <= 0:
-        raise Inadmissible("f has no minimum")
+        raise Inadmissible("f has no minimum", Stage.CONSTRUCTION)
 
     length = unit * max(point.start, point.noise, point.heterogeneity)
     profile = Profile(

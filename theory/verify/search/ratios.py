@@ -16,10 +16,10 @@ from theory.testbed.recursions.simulate import simulate
 from theory.theorem import Theorem
 from theory.verify.measures import MEASURES, is_average
 from theory.verify.search import hypotheses
-from theory.verify.search.instances import FreshDraws, Inadmissible, Instance, instance_at
+from theory.verify.search.instances import FreshDraws, Inadmissible, Instance, Stage, instance_at
 from theory.verify.search.space import Point
 
-TOO_LONG = "its runs are too long"
+TOO_LARGE = "it needs runs beyond the limit of size"
 
 _ROUNDING = 1e-7  # a distance below this share of an instance's length may be rounding error
 _TRANSIENT = 1e5  # the factor by which a run may exceed its asymptotic growth
@@ -75,14 +75,14 @@ class Experiment:
         self.work += _SETUP_WORK
         instance = instance_at(point, theorem, self._setting)
         if _work(instance, _ESTIMATE_RUNS) > self.max_work:
-            raise Inadmissible(TOO_LONG)
+            raise Inadmissible(TOO_LARGE, Stage.SIZE)
         if self.exact_only and instance.is_random:
-            raise Inadmissible(TOO_LONG)
+            raise Inadmissible(TOO_LARGE, Stage.SIZE)
 
         try:
             values = hypotheses.constants_of(instance)
         except ValueError as error:  # such as a graph that n workers cannot form
-            raise Inadmissible(str(error)) from None
+            raise Inadmissible(str(error), Stage.CONSTRUCTION) from None
 
         hypotheses.admit(theorem, instance, values)
         draws = FreshDraws(int(self._rng.integers(2**62)), rng=self._rng, models=instance.models)
