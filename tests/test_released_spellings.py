@@ -82,8 +82,9 @@ def test_a_sweeps_runs_get_the_spelling_of_what_they_ran():
 def test_a_rules_state_gets_it_everywhere_but_in_the_rules_own_values():
     migrate = pytest.importorskip("mpiddl.pytorch.saving.migrate", exc_type=ImportError)
 
-    def saved(compressor):
+    def saved(version, compressor):
         worker = {"state": ["list", ["gtopk:1"]], "memory": ["tuple", [["list", [compressor, 3]]]]}
-        return {"settings": [f"compressor={compressor}"], "worker": worker, "frozen": ()}
+        settings = [f"format {version}", f"compressor={compressor}", "seed=3"]
+        return {"settings": settings, "worker": worker, "frozen": ()}
 
-    assert migrate.upgrade_rule_state(saved("gtopk:1")) == saved("gtopk:1.0")
+    assert migrate.upgrade_rule_state(saved(1, "gtopk:1")) == saved(2, "gtopk:1.0") | {"seed": 3}

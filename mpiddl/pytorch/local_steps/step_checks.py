@@ -8,11 +8,10 @@ that an exchange leaves in the model. A script can break that without an error, 
 - Its optimizer communicates within `step()`, so the updates may no longer be local. Collectives are
   counted during the step, leaving out those of the script's closure (`sample_update`).
 - Its optimizer keeps weights in its state, and would restore them after an exchange. A copy that
-  equals the weights is updated with them (`after_round`). One that runs ahead of them gets a
-  warning (`after_step`).
+  equals the weights is updated with them (`after_round`). One that runs ahead of them is
+  refused (`after_step`).
 """
 
-import warnings
 from collections.abc import Callable
 from typing import Any
 from weakref import ref
@@ -20,6 +19,7 @@ from weakref import ref
 from torch import Tensor
 from torch.optim import Optimizer
 
+from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch.internals import collective_calls
 from mpiddl.pytorch.local_steps.rounds import Rounds
 from mpiddl.pytorch.local_steps.weight_copies import update_copies, watch_copies
@@ -67,17 +67,16 @@ class StepChecks:
         self.rounds.update_check.sample(self.optimizer, calls)
 
     def after_step(self) -> None:
-        """Warn of an optimizer whose own copy of the weights would undo each exchange."""
+        """Refuse an optimizer whose own copy of the weights would undo each exchange."""
         self._gradients.clear()
         for watcher in self._copies:
             watcher.after_step(self.optimizer)
             if watcher.leading_keys and self.workers > 1:
-                warnings.warn(
+                raise ConfigurationError(
                     f"{type(self.optimizer).__name__} keeps its own weights in state"
                     f"[{min(watcher.leading_keys)!r}], which undoes each exchange of "
                     f'{self.rounds.algorithm.text}: use "bsp / allreduce:auto" without `outer`, or '
-                    "python -m mpiddl launch, which averages them under plain local steps",
-                    stacklevel=1,
+                    "python -m mpiddl launch, which averages them under plain local steps"
                 )
 
     def after_round(self) -> None:

@@ -18,6 +18,7 @@ from mpiddl.problems.base import require_integer, require_number
 from mpiddl.pytorch.conversions import Unconverted
 from mpiddl.pytorch.garbage import collect_earlier_models
 from mpiddl.pytorch.internals import in_backward, in_ddp_forward
+from mpiddl.pytorch.rule_optimizer import seeds
 from mpiddl.pytorch.rule_optimizer.arguments import checked_rule
 from mpiddl.pytorch.rule_optimizer.loop_warnings import LoopWarnings
 from mpiddl.pytorch.rule_optimizer.modes import TorchWorker
@@ -39,7 +40,7 @@ from mpiddl.runtime import shutdown
 from mpiddl.runtime.arguments import ArgumentChecks
 from mpiddl.runtime.session import watched
 
-FORMAT = 1  # of the state dict
+FORMAT = 2  # of the state dict
 WRONG_POINT = (
     "the rule wants its gradient at another point than state.x, but the parameters were used when "
     "no forward pass of the whole model had started the round: compute the loss in step(closure)"
@@ -91,7 +92,8 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
     comm : mpi4py.MPI.Intracomm or None
         Defaults to COMM_WORLD.
     seed : int
-        Of the rule's coins, samples, delays and compressors; the same on all ranks.
+        Of the rule's coins, samples, delays and compressors; the same on all ranks. An optimizer
+        that continues the training of a model draws anew, also with the same seed.
     timeout : float or None
         Seconds of waiting for the other ranks, after which `Timeout` is raised.
 
@@ -157,13 +159,15 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
             checked,
             shapes=flat.layout.shapes,
             lr=lr,
-            seed=seed,
             processes=processes,
         )
-        worker = self._new_worker(self._model.flattened(flat.parameters))
+        weights = self._model.flattened(flat.parameters)
+        number = own_comm.allgather(seeds.number_of_start(model, weights, seed))[0]
+        self._seed = seeds.seed_of_draws(seed, number)
+        worker = self._new_worker(weights, seed=self._seed)
         self._session = RuleSession(own_comm, worker)
         self._initial_variables = digest_of_variables(checked.function)
-        self._warnings = LoopWarnings(model, self._session, seed, self._model.has_new_parameters)
+        self._warnings = LoopWarnings(model, self._session)
 
         self.steps = 0
         self._steps_in_round = 0
@@ -224,7 +228,6 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         self._steps_in_round = 0 if self._between_rounds else self._steps_in_round + 1
         self._require_finite(self._shown, "model")
         self._model.show(self._shown)
-        self._warnings.check_draws()
         self._warnings.check_updates()
         return loss
 
@@ -276,6 +279,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         saved["param_groups"][0]["lr"] = self._lr  # a scheduler may have left a NumPy number
         saved["rule"] = {
             "settings": self._saved_settings,
+            "seed": self._seed,
             "round": self.round,
             "steps": self.steps,
             "bytes_sent": self.bytes_sent,
@@ -294,14 +298,14 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         self._require_training("load_state_dict")
         session = self._session
         session.meet("load_state_dict()")
-        worker = self._loaded_worker(state_dict)
+        worker, saved = self._loaded_worker(state_dict)
 
         super().load_state_dict({key: state_dict[key] for key in ("state", "param_groups")})
-        saved = upgrade_rule_state(state_dict["rule"])
         session.worker.close()
         session.worker = worker
         session.rounds = saved["round"]
         session.sits_out = False
+        self._seed = saved["seed"]
         self.steps = saved["steps"]
         self._steps_in_round = 0
         self._began_in_forward = False
@@ -323,8 +327,9 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         super().add_param_group(param_group)
 
     def close(self) -> None:
-        """Drop an unfinished round, and leave the mean model on all ranks; collective.
+        """Leave the workers' mean model on all ranks; collective.
 
+        Within a round, that is the mean of the points that their local steps have reached.
         Raises ConfigurationError if a rank has run out of data early. Later calls do nothing.
         """
         session = self._session
@@ -339,21 +344,23 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         if is_current:
             self._take_writes()
         session.meet("close()")
-        steps, dropped = zip(
+        steps, unfinished = zip(
             *session.comm.allgather((self.steps, self._steps_in_round)), strict=True
         )
-        final_model = np.asarray(session.worker.state.x)
         if is_current:
-            final_model = self._model.show_mean(final_model, self.steps)
-            self._model.note_common(self._model.flat.parameters)
+            reached = self._shown if self._steps_in_round else session.worker.state.x
+            self._model.show_mean(np.asarray(reached), self.steps)
+            parameters = self._model.flat.parameters
+            self._model.note_common(parameters)
+            seeds.note_result(self._model.module, self._model.flattened(parameters))
         session.close()
 
-        if len(set(steps)) > 1 and len(set(dropped)) > 1:  # whole rounds may differ in their steps
+        if len(set(steps)) > 1 and len(set(unfinished)) > 1:  # whole rounds may differ in steps
             raise ConfigurationError(
                 f"rank {steps.index(min(steps))} ran out of data after {min(steps)} steps, and "
                 f"another took {max(steps)}: give all ranks equally many batches. {UNEQUAL_SHARDS}"
             )
-        self._warnings.after_close(self.steps, final_model)
+        self._warnings.after_close()
 
     def __enter__(self) -> Self:
         return self
@@ -480,15 +487,16 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         self._require_finite(gradient, "gradient")
         return gradient.view(Vector)
 
-    def _loaded_worker(self, state_dict: dict[str, Any]) -> SuspendingWorker:
-        """Return a new worker from `state_dict`, or raise CheckpointError on all ranks."""
-        worker = self._new_worker(self._session.worker.state.x)
+    def _loaded_worker(self, state_dict: dict[str, Any]) -> tuple[SuspendingWorker, Any]:
+        """Return a new worker and the rule's part of `state_dict`, or raise on all ranks."""
+        worker = None
         fault = ""
         try:
             saved = upgrade_rule_state(state_dict["rule"])
             for theirs, ours in zip_longest(saved["settings"], self._saved_settings):
                 if theirs != ours:
                     raise CheckpointError(f"it is for {theirs}, and this optimizer has {ours}")
+            worker = self._new_worker(self._session.worker.state.x, seed=saved["seed"])
             load_worker(worker, saved["worker"])
             worker.log.rounds = saved["round"]
         except CheckpointError as error:
@@ -496,17 +504,19 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         except Exception as error:
             fault = f"it is damaged or not from a RuleOptimizer ({error!r})"
 
-        everyone = self._session.comm.allgather((fault, worker.log.rounds))
+        everyone = self._session.comm.allgather((fault, worker.log.rounds if worker else 0))
         _, first_round = everyone[0]
         for rank, (fault, number) in enumerate(everyone):
             if fault or number != first_round:
-                worker.close()
+                if worker:
+                    worker.close()
                 cause = fault or f"it is from round {number}, and rank 0's from round {first_round}"
                 raise CheckpointError(
                     f"rank {rank} cannot load its state dict: {cause}. Save one file on each rank "
                     "after the same round, and load it there with the same arguments"
                 )
-        return worker
+        assert worker
+        return worker, saved
 
     def _detach(self) -> bool:
         """Leave the model alone; return False if it already was, or has a newer optimizer."""

@@ -101,7 +101,6 @@ class RuleModel:
             raise ConfigurationError(INSIDE_DDP)
         self.module = module
         self.flat = FlatParameters(_trainable(module))
-        self.has_new_parameters = any(p not in _common_checksums for p in module.parameters())
         self._comm = comm.uncounted()
         layout = self.flat.layout
         self._layers = [(layout.span(i), tuple(shape)) for i, shape in enumerate(layout.shapes)]
@@ -153,13 +152,12 @@ class RuleModel:
             parameter.detach().copy_(view)
         torch.clear_autocast_cache()  # an enclosing autocast has copies of the former ones
 
-    def show_mean(self, x: Array, steps: int) -> Array:
+    def show_mean(self, x: Array, steps: int) -> None:
         """Write the ranks' mean of x and of the buffers into the model; collective.
 
-        Buffers of integers come from the rank that has taken the most `steps`. Returns x's mean.
+        Buffers of integers come from the rank that has taken the most `steps`.
         """
-        mean_x = self._mean(x)
-        self.show(mean_x)
+        self.show(self._mean(x))
 
         furthest = int(np.argmax(self._comm.allgather(steps)))
         for buffer in self.buffers():
@@ -168,7 +166,6 @@ class RuleModel:
                 overwrite(buffer, torch.from_numpy(mean).view(buffer.shape))
             else:
                 self._broadcast(buffer, furthest)
-        return mean_x
 
     def copy_from_rank_0(self) -> list[str]:
         """Take rank 0's parameters and buffers; collective.

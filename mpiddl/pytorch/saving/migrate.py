@@ -1,7 +1,7 @@
 """Bring the state dicts of earlier releases to today's layout, once, as they are loaded.
 
-Each function returns a new dict, since the loaded one is the script's. A layout is known by its
-keys. A model that was pickled whole names a hook; see rule_optimizer/__init__.py.
+Each function returns a new dict, since the loaded one is the script's. Only a rule's state has a
+format number. A model that was pickled whole names a hook; see rule_optimizer/__init__.py.
 """
 
 import json
@@ -17,7 +17,6 @@ from mpiddl.variant import Variant
 
 # Entries that were added, and the values that stand for their absence.
 ADDED_TO_CHOICES = {"steps": 0, "stepped down": False}
-ADDED_TO_RULE_STATES = {"frozen": ()}
 
 
 def upgrade_training_state(
@@ -42,9 +41,17 @@ def upgrade_choice(saved: dict[str, Any]) -> dict[str, Any]:
 
 
 def upgrade_rule_state(saved: dict[str, Any]) -> dict[str, Any]:
-    """Return the `saved` state of a `RuleOptimizer` with all of today's entries."""
-    respelled = {key: _with_upgraded_ratios(saved[key]) for key in ("settings", "worker")}
-    return ADDED_TO_RULE_STATES | saved | respelled
+    """Return the `saved` state of a `RuleOptimizer` in format 2."""
+    version, *settings = saved["settings"]
+    if version != "format 1":
+        return saved
+    # Its draws had the seed of the optimizer's arguments.
+    seed = next(int(line.removeprefix("seed=")) for line in settings if line.startswith("seed="))
+    changed = {
+        "settings": ["format 2", *_with_upgraded_ratios(settings)],
+        "worker": _with_upgraded_ratios(saved["worker"]),
+    }
+    return {"frozen": (), "seed": seed} | saved | changed
 
 
 def _with_upgraded_ratios(node: Any) -> Any:

@@ -33,7 +33,6 @@ from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.errors import ConfigurationError
 from mpiddl.rules.runtime.unsent import (
     ROUNDING_ERRORS,
-    SAMPLED_ENTRIES,
     Message,
     UnsentMessages,
     factor_of,
@@ -96,17 +95,6 @@ def encode(text: str, v: Array, key: MessageKey) -> Message:
     decoded = np.empty_like(v)
     compressor.decode(defensive_copy(payload, compressor), decoded, key)
     return Message(text, key, decoded, payload)
-
-
-@lru_cache(maxsize=1024)
-def is_random(text: str) -> bool:
-    """Return whether a compressor is seen to give another result with another seed."""
-    v = np.sin(np.arange(SAMPLED_ENTRIES))
-    try:
-        first, second = (encode(text, v, MessageKey(seed, 0, 0)).decoded for seed in range(2))
-    except Exception:  # it may need a state, or the model's own shapes
-        return False
-    return not np.array_equal(first, second)
 
 
 def compress_jointly(channel: ChannelState, v: Array, comm: Communicator) -> Task[Array]:

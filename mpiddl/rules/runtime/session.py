@@ -16,7 +16,6 @@ from mpiddl.comm.watchdog import WARN_AFTER, Watchdog
 from mpiddl.errors import ConfigurationError, MpiddlError, Timeout
 from mpiddl.inputs.errors import file_error
 from mpiddl.rules.runtime.execution import LANGUAGE, MEETING, Header, Processes, advance
-from mpiddl.rules.runtime.messages import is_random
 from mpiddl.rules.runtime.suspending import SuspendingWorker
 from mpiddl.runtime import shutdown
 
@@ -62,7 +61,6 @@ class RuleSession:
         self.worker = worker
         self.rounds = 0  # that all workers have finished
         self.sits_out = False  # whether the current step stands for a round of the other workers
-        self.draws: set[str] = set()  # the kinds of random draws so far, in words
         self.is_open = True
         self.lone_error: BaseException | None = None  # of which the other ranks know nothing
 
@@ -92,7 +90,6 @@ class RuleSession:
 
         if headers:
             self.rounds += 1
-            self._note_draws()
             worker.log.coins.clear()  # only a replay needs these
             worker.log.samples.clear()
             worker.log.compressors.clear()
@@ -114,15 +111,6 @@ class RuleSession:
         self.worker.close()
         self.comm.close()
         shutdown.open_communicators.pop(self.comm, None)
-
-    def _note_draws(self) -> None:
-        log = self.worker.log
-        if log.coins:
-            self.draws.add("coins")
-        if not all(mask.all() for mask in log.samples):
-            self.draws.add("samples of workers")
-        if any(map(is_random, log.compressors)):
-            self.draws.add("random compressions")
 
     def _announce(self, header: Header) -> None:
         worker = self.worker

@@ -80,10 +80,12 @@ class KeepsACopy(torch.optim.Optimizer):
 
 
 @pytest.mark.parametrize("variant", ["bsp", "local:2"])
-def test_an_iterate_that_undoes_the_exchange_is_reported(comm, variant):
+def test_an_iterate_that_undoes_the_exchange_is_refused(comm, variant):
     model = network()
-    report = pytest.warns(UserWarning, match=r"own weights in state\['z'\].*bsp / allreduce")
-    with nullcontext() if variant == "bsp" else report:
+    refusal = pytest.raises(
+        ConfigurationError, match=r"own weights in state\['z'\].*bsp / allreduce"
+    )
+    with nullcontext() if variant == "bsp" else refusal:
         with distributed(model, variant, KeepsACopy(model.parameters(), 0.5)) as opt:
             train(model, opt, 2)
 
@@ -94,7 +96,7 @@ def test_a_loaded_moment_that_resembles_the_weights_is_no_copy_of_them(comm):
     train(model, adamw, 1)
     for parameter in model.parameters():
         adamw.state[parameter]["exp_avg"].copy_(parameter.data)
-    with distributed(model, "local:2", adamw) as opt:  # a warning would be an error
+    with distributed(model, "local:2", adamw) as opt:
         train(model, opt, 4)
     assert replicas_are_equal(comm, model)
 

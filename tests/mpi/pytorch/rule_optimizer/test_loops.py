@@ -244,31 +244,53 @@ def test_an_enclosing_autocast_does_not_keep_old_weights(rule):
         assert np.array_equal(trained(rule), expected)
 
 
-@pytest.mark.parametrize(
-    ("rule", "seeds", "repeats"),
-    [
-        (partial(rules.fedavg, period=1), (0, 0, 0), True),
-        (partial(rules.fedavg, period=1), (0, 1, 2), False),
-        (partial(rules.fedavg, period=1, fraction=1), (0, 0), False),
-        ("proxskip", (1, 1), True),
-        ("diana", (0, 0), True),
-        ("error_feedback", (0, 0), False),
-        ("power_sgd", (0, 0), True),  # its first factors are random
-    ],
-)
-def test_a_new_optimizer_that_repeats_the_draws(rule, seeds, repeats, comm):
-    model = Network()
-    with warns_once("seed=round_number", only_if=repeats and comm.rank == 0):
-        for seed in seeds:
-            trained(rule, steps=1, model=model, seed=seed)
+DRAWS = {
+    "coins": lambda worker: [worker.coin(0.5) for _ in range(40)],
+    "compressions": lambda worker: worker.compress(np.ones(40), "randk:0.5").tolist(),
+}
 
 
-def test_a_copy_of_the_model_repeats_the_draws_too(comm):
+def drawing(kind, drawn):
+    def rule(worker, state, lr):
+        drawn.append(tuple(DRAWS[kind](worker)))
+        rules.sgd(worker, state, lr)
+
+    return rule
+
+
+@pytest.mark.parametrize("kind", DRAWS)
+@pytest.mark.parametrize("between", ["nothing", "copy", "other phase"])
+def test_an_optimizer_that_continues_a_model_draws_anew(kind, between):
+    def run():
+        model, drawn = Network(), []
+        for number in range(4):
+            if between == "copy":
+                model = copy.deepcopy(model)
+            model.head.requires_grad_(between != "other phase" or number % 2 == 0)
+            trained(drawing(kind, drawn), steps=1, model=model)
+        return drawn
+
+    drawn = run()
+    assert len(set(drawn)) == 4
+    assert run() == drawn
+
+
+@pytest.mark.filterwarnings("ignore:.*outside its state")
+@pytest.mark.parametrize("kind", DRAWS)
+def test_a_later_optimizer_of_a_model_resumes_with_its_draws(kind):
+    model, drawn = Network(), []
+    rule = drawing(kind, drawn)
+    trained(rule, steps=1, model=model)
+    with RuleOptimizer(model, rule, LR) as optimizer:
+        saved = optimizer.state_dict()
+        take_steps(model, optimizer, 1)
+
     model = Network()
-    with warns_once("seed=round_number", only_if=comm.rank == 0):
-        for _ in range(3):
-            model = copy.deepcopy(model)
-            trained("fedavg", model=model)
+    with RuleOptimizer(model, rule, LR) as optimizer:
+        optimizer.load_state_dict(saved)
+        optimizer.load_state_dict(optimizer.state_dict())
+        take_steps(model, optimizer, 1)
+    assert drawn[0] != drawn[1] == drawn[2]
 
 
 def test_a_resumed_or_repeated_run_may_keep_its_seed():
@@ -362,25 +384,9 @@ def test_a_second_phase_gets_no_warning(change, comm):
         trained("sgd" if change == "best weights" else "fedavg", model=model)
 
 
-def test_phases_that_alternate_repeat_the_draws(comm):
-    model = Network()
-    with warns_once("seed=round_number", only_if=comm.rank == 0):
-        for trains_head in True, False, True:
-            model.head.requires_grad_(trains_head)
-            trained("fedavg", model=model)
-
-
-@pytest.mark.parametrize(
-    ("rule", "shrinks"),
-    [
-        ("diloco", True),
-        (partial(rules.diloco, period=2), True),
-        (partial(rules.diloco, scale=0.01), False),
-        ("fedadam", False),
-    ],
-)
-def test_a_default_scale(rule, shrinks, comm):
-    with warns_once("0.01 * lr", only_if=shrinks and comm.rank == 0):
+@pytest.mark.parametrize("rule", ["diloco", "majority_vote", partial(rules.one_bit_adam, warmup=2)])
+def test_a_rule_that_scales_the_rate_needs_that_option(rule):
+    with pytest.raises(ConfigurationError, match=r"scale=1\).*scale=0.01"):
         trained(rule, steps=0)
 
 
@@ -406,13 +412,23 @@ def stepping_on_the_state(worker, state, lr):
         state.x -= lr * worker.grad(state.x)
 
 
-@pytest.mark.parametrize(
-    ("rule", "steps", "drops_all"),
-    [("local_sgd", 7, True), ("local_sgd", 9, False), (stepping_on_the_state, 7, False)],
-)
-def test_closing_before_any_round_has_ended(rule, steps, drops_all, comm):
-    with warns_once("all 7 steps", only_if=drops_all and comm.rank == 0):
-        trained(rule, steps)
+@pytest.mark.parametrize("steps", [3, 8, 11])
+def test_closing_within_a_round_keeps_its_steps(steps):
+    model = Network()
+    inner = torch.optim.SGD(model.parameters(), LR)
+    with mpiddl.pytorch.DistributedOptimizer(model, inner, "local:8 / allreduce") as optimizer:
+        take_steps(model, optimizer, steps)
+    assert trained("local_sgd", steps) == pytest.approx(weights(model), abs=1e-6)
+    if steps <= 8:
+        assert trained(stepping_on_the_state, steps) == pytest.approx(weights(model), abs=1e-6)
+
+
+def test_closing_after_a_mere_forward_pass_leaves_the_model_of_the_last_round():
+    model = Network()
+    with RuleOptimizer(model, "easgd", LR) as optimizer:
+        take_steps(model, optimizer, 4)
+        model(INPUTS)  # moves the parameters from the centre to the worker's own model
+    assert np.array_equal(weights(model), trained("easgd", 4))
 
 
 def test_refusals_say_where_to_look(comm):

@@ -127,14 +127,15 @@ def stale_after_gossip(worker, state, lr):
 
 
 RULES = SHIPPED | {
-    "one_bit_adam": partial(rules.one_bit_adam, warmup=2),
+    "diloco": partial(rules.diloco, scale=0.01),
+    "majority_vote": partial(rules.majority_vote, scale=0.01),
+    "one_bit_adam": partial(rules.one_bit_adam, warmup=2, scale=0.01),
     "lars_in_place": lars_in_place,
     "with_containers": with_containers,
     "stale_after_gossip": stale_after_gossip,
 }
 
 
-@pytest.mark.filterwarnings("ignore:.* by the default of its option scale")
 @pytest.mark.parametrize("name", RULES)
 def test_a_rule_equals_the_run_of_the_bench_and_resumes_bitwise(name, comm):
     model = network(seed=comm.rank)
