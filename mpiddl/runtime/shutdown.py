@@ -85,7 +85,7 @@ def _close_all() -> None:
                 session._departures.announce_exit(str(session._coordinator.failure))
 
     handled = sys.exception()  # as in `finally: MPI.Finalize()`
-    closers = [one._public_object.close for one in open_sessions if one._comm.running]
+    closers = [one.close for one in open_sessions if one._comm.running]
     closers += [close for comm, close in open_communicators.items() if comm.running]
     for close in closers:
         try:
