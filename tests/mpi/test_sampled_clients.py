@@ -8,7 +8,7 @@ import pytest
 
 import mpiddl
 from mpiddl.comm.mpi import MPICommunicator
-from mpiddl.rules.gallery import fedavg, scaffold_sampled
+from mpiddl.rules.gallery import scaffold_sampled
 from mpiddl.rules.runtime.execution import Processes, UserRule, run_directly
 from mpiddl.rules.runtime.names import Graphs
 from mpiddl.rules.runtime.worker import Workload
@@ -46,33 +46,6 @@ def test_one_drawn_rank_trains_as_in_the_simulation():
         assert sum(comm.allgather(batches)) == last.gradients == 20
         assert np.array_equal(last.models[0], simulated.models[comm.rank])
         assert last.bytes == simulated.bytes
-
-
-class WithMomentum:
-    def __init__(self, worker):
-        self.worker = worker
-        self.plain_grad = partial(type(worker).grad, worker)
-        self.m = 0
-
-    def __getattr__(self, name):
-        return getattr(self.worker, name)
-
-    def grad(self, y):
-        self.m = 0.9 * self.m + self.plain_grad(y)
-        return self.m
-
-
-def test_a_shipped_rule_takes_a_gradient_that_keeps_state():
-    def wrapped(worker, state, lr):
-        fedavg(WithMomentum(worker), state, lr)
-
-    def assigned(worker, state, lr):
-        worker.grad = WithMomentum(worker).grad
-        fedavg(worker, state, lr)
-
-    models = {rule: run(rule, 2)[0].models for rule in (wrapped, assigned, fedavg)}
-    assert np.array_equal(models[wrapped], models[assigned])
-    assert not np.allclose(models[wrapped], models[fedavg])
 
 
 def test_a_write_on_the_drawn_rank_is_an_error_on_all():

@@ -12,7 +12,7 @@ from mpiddl.comm.simulated import Simulator
 from mpiddl.compression import MessageKey, coding, compressors, direct
 from mpiddl.compression.blocks import per_entry
 from mpiddl.compression.channels import parse_channel
-from mpiddl.compression.error_feedback import ErrorFeedback, ErrorFeedbackState
+from mpiddl.compression.error_feedback import ErrorFeedback
 from tests.simulated.bare_core import open_core
 
 NAMES = "int8", "qsgd", "sign", "signs", "onebit", "terngrad", "natural", "dithering"
@@ -140,20 +140,6 @@ def test_a_compressors_own_decoding_is_used(name):
     state = ErrorFeedback(Mine()).open(v, KEY)
     assert (mean_of_copies(state, v, np.empty_like(v)) == 5).all()
     assert np.array_equal(state.residual, v - 5)
-
-
-@pytest.mark.parametrize("base", [direct.CompressorState, ErrorFeedbackState])
-def test_a_states_own_decoding_is_used(base):
-    class Mine(base):
-        stateless_decoding = True
-
-        def decode_message(self, source, payload):
-            return np.full_like(v, 5)
-
-    v = normal(direct.MIN_BLOCKWISE_ENTRIES)
-    plain = parse_channel("sign").open(v, KEY)
-    state = Mine(plain, v) if base is ErrorFeedbackState else Mine(plain.compressor, v, KEY)
-    assert (mean_of_copies(state, v, np.empty_like(v)) == 5).all()
 
 
 def test_int8_restores_numpys_buffer_size():

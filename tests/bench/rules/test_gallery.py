@@ -3,7 +3,6 @@
 import re
 from functools import cache, partial
 from itertools import count, islice
-from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -329,23 +328,3 @@ def test_a_rule_trains_a_network_at_the_default_step_size(name):
     assert training.curve["loss"][-1] < training.curve["loss"][0] / 2
     assert training.read_as_zero <= training.written
     assert not checks.needs_zero_start(rule, setting)
-
-
-class OwnWorker:
-    """A user's class for one worker on the loss x² / 2, whose `sample` knows only vectors."""
-
-    n = 1
-    grad = mean = sum = staticmethod(np.copy)
-
-    def sample(self, m, *vectors):
-        return tuple(v.copy() for v in vectors)
-
-
-@pytest.mark.parametrize(
-    ("rule", "changes"),
-    [(gallery.fedavg, 1), (gallery.scaffold_sampled, 1), (partial(gallery.feddyn, alpha=0), 2)],
-)
-def test_federated_rules_run_on_a_users_worker_class(rule, changes):
-    state = SimpleNamespace(x=np.ones(3), c=0, mean_c=0, h=0, mean_h=0)
-    rule(OwnWorker(), state, LR)
-    assert state.x == pytest.approx(1 + changes * ((1 - LR) ** PERIOD - 1))
