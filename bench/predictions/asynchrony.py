@@ -45,7 +45,7 @@ def small_run(run: Run) -> Run:
             architecture, collective=AllReduce.collective, gather=AllReduce.gather
         )
         if group_size(architecture) > MAX_GROUP:
-            architecture = replace(architecture, ranks_per_group=MAX_GROUP)
+            architecture = replace(architecture, group=MAX_GROUP)
     plain = Variant.parse(f"{bound}period={period} / {architecture} / sgd:{STEP_SIZE}")
 
     def with_workers(workers: int) -> Run:

@@ -84,23 +84,21 @@ class Decay(ComponentSpec):
 @rate_factors.register("step")
 @dataclass(frozen=True)
 class Step(_FactorWithLength):
-    """Multiply the step size by `step_multiplier` every `length` steps."""
+    """Multiply the step size by `factor` every `length` steps."""
 
-    # Strings call it `factor`. As an attribute, that name is left to subclasses.
-    step_multiplier: float = field(default=0.1, kw_only=True, metadata={"mpiddl_option": "factor"})
+    factor: float = field(default=0.1, kw_only=True)
 
     def __post_init__(self) -> None:
         super().__post_init__()
         example = "step:100;factor=0.9"
-        check_interval(self.step_multiplier, "(0, 1]", "step requires a factor", example)
+        check_interval(self.factor, "(0, 1]", "step requires a factor", example)
 
     def __str__(self) -> str:
-        text = super().__str__()
-        return text.replace(",", ";") if type(self) is Step else text
+        return super().__str__().replace(",", ";")
 
     def at(self, t: int) -> float:
         """Return the factor at time `t`."""
-        return float(self.step_multiplier ** (t // self.length))
+        return float(self.factor ** (t // self.length))
 
 
 @rate_factors.register("warmup")

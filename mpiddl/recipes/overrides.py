@@ -16,7 +16,7 @@ from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.wrappers import AdaptiveWrapper, StagedWrapper
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import C, Registry, field_name, split_arguments
+from mpiddl.registry import C, Registry, split_arguments
 from mpiddl.variant import Variant, default_optimizers, refuse_implied_local_adam
 
 Recipe: TypeAlias = Callable[..., Variant]
@@ -146,9 +146,8 @@ def _downlink(former: str, text: str) -> str:
 
 def _with_option(name: str, part: Any, option: str, value: object) -> Any:
     """Return `part` with an option set: its own, or else that of the compressor within it."""
-    attribute = field_name(part, option)
-    if hasattr(part, attribute):
-        return replace(part, **{attribute: value})
+    if hasattr(part, option):
+        return replace(part, **{option: value})
     for field in ("compressor", "inner"):
         if nested := getattr(part, field, None):
             return replace(part, **{field: _with_option(name, nested, option, value)})

@@ -21,16 +21,11 @@ def test_params_change_in_place_and_cannot_be_replaced(comm, text):
     np.testing.assert_allclose(trainer.params, 0.4)
 
 
-def test_setting_the_step_size_is_an_error_except_in_a_subclass(comm):
+def test_setting_the_step_size_is_an_error(comm):
     with mpiddl.Trainer(np.ones(3), "bsp / sgd:0.1", comm) as trainer:
         with pytest.raises(AttributeError, match="schedule"):
             trainer.lr = 0.001
         assert not hasattr(trainer, "lr")
-
-    subclass = type("Own", (mpiddl.Trainer,), {})
-    with subclass(np.ones(3), "bsp", comm) as own:
-        own.lr = 0.001
-    assert own.lr == 0.001
 
 
 READ_ONLY = ["diloco:period=2", "asp / ps", "bsp / ef+topk:0.5", "ssp:1,period=2"]

@@ -2,7 +2,7 @@
 
 import re
 import warnings
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -10,7 +10,6 @@ import pytest
 import mpiddl
 from mpiddl.architecture import grouped_exchange
 from mpiddl.architecture.gossip import Gossip
-from mpiddl.architecture.parameter_server import ParameterServer
 from mpiddl.comm.simulated import SimulatedCommunicator, Simulator
 from mpiddl.errors import CheckpointError, ConfigurationError, Diverged
 from mpiddl.problems import problem
@@ -231,7 +230,7 @@ def test_a_graph_from_a_file_has_a_node_for_each_group(tmp_path):
     def fingerprint(edges):
         path = tmp_path / f"{len(edges)}.txt"
         path.write_text(edges)
-        architecture = Gossip(str(path), ranks_per_group=2)
+        architecture = Gossip(str(path), group=2)
         mpiddl.simulate(mpiddl.Run(f"bsp / {architecture}", problem("het", 6), 1))
         return architecture.fingerprint(6), Gossip(str(path)).fingerprint(3)
 
@@ -253,7 +252,7 @@ def test_an_error_about_the_graph_advises_numbers_of_ranks_that_work(
     graph, ranks, advised, tmp_path
 ):
     (tmp_path / "path.txt").write_text("0 1\n1 2\n2 3\n3 4\n")
-    architecture = Gossip(graph.format(folder=tmp_path), ranks_per_group=4)
+    architecture = Gossip(graph.format(folder=tmp_path), group=4)
     variant = replace(Variant.parse("bsp / gossip:ring"), architecture=architecture)
     with pytest.raises(ConfigurationError) as caught:
         variant.check(problem("iso", ranks), ranks)
@@ -270,14 +269,9 @@ def test_an_error_that_no_number_of_ranks_ends_keeps_its_cause():
         variant.check(problem("iso", 6), 6)
 
 
-def test_recipes_take_the_option_and_subclasses_keep_their_own():
-    @dataclass(frozen=True)
-    class Racks(ParameterServer):
-        group: str = "north"
-
+def test_recipes_take_the_option():
     assert str(recipes.parse("wfbp_ps:group=4").architecture) == "ps:group=4"
-    assert recipes.parse("choco_sgd:group=4").architecture.ranks_per_group == 4
-    assert (Racks(group="south").group, Racks().ranks_per_group) == ("south", 1)
+    assert recipes.parse("choco_sgd:group=4").architecture.group == 4
 
 
 def traffic_warnings(text, hosts):

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl.architecture import architectures, grouped
-from mpiddl.architecture.allreduce import AllReduce, group_size
+from mpiddl.architecture import grouped
 from mpiddl.comm import placement
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.simulated import Simulator
@@ -208,48 +207,6 @@ def test_refusals(variant, message):
         mpiddl.simulate(job_of(variant))
 
 
-@pytest.mark.parametrize("value", [2, 3, "north"])
-def test_a_subclass_keeps_the_meaning_of_its_own_field(value):
-    @dataclass(frozen=True)
-    class Racks(AllReduce):
-        group: int | str = 2
-
-    plain = Variant.parse("bsp / allreduce / ef+sign")
-    own = replace(plain, architecture=Racks(group=value))
-    assert np.array_equal(*(mpiddl.simulate(job_of(one, 2))[0].x for one in (own, plain)))
-
-
-@dataclass(frozen=True)
-class WithFields(AllReduce):
-    scale: float = 1.0
-    group: int = 3
-
-
-class WithConstructor(AllReduce):
-    def __init__(self, group=3):
-        super().__init__()
-        self.group = group
-
-
-@pytest.mark.parametrize("member", [3, property(lambda _: 3), lambda _: 3])
-def test_a_subclass_keeps_its_own_attribute_or_method(member):
-    architecture = dataclass(frozen=True)(type("Own", (AllReduce,), {"group": member}))()
-    assert (architecture.group() if callable(member) else architecture.group) == 3
-    assert str(architecture) == "allreduce"
-
-
-def test_a_subclass_keeps_the_order_of_its_fields():
-    architecture = WithFields("ring", "bruck", 0.5, 4)
-    assert (architecture.scale, architecture.group) == (0.5, 4)
-
-
-@pytest.mark.parametrize("subclass", [WithFields, WithConstructor])
-def test_a_variant_string_sets_the_option_of_the_subclass(monkeypatch, subclass):
-    monkeypatch.setitem(architectures._components, "own", subclass)
-    architecture = architectures.parse("own:group=4")
-    assert (architecture.group, group_size(architecture)) == (4, 1)
-
-
 def test_a_collective_of_the_user_has_a_clock_and_uncounted_messages(monkeypatch):
     def timed(comm, x, tag=0, ring=allreduces["ring"]):
         began = comm.now()
@@ -262,7 +219,7 @@ def test_a_collective_of_the_user_has_a_clock_and_uncounted_messages(monkeypatch
 
 
 def test_a_recipe_takes_the_option():
-    assert recipes.parse("mem_sgd:group=4").architecture.ranks_per_group == 4
+    assert recipes.parse("mem_sgd:group=4").architecture.group == 4
 
 
 @pytest.mark.parametrize(

@@ -158,23 +158,7 @@ def test_a_wrong_factor_of_step_gets_an_example(name, option):
         Variant.parse(f"bsp / {name}:0.1@step:10{option}")
 
 
-# A user's schedule may have a `factor` of its own, and commas in its options.
-
-
-@dataclass(frozen=True)
-class DividingStep(Step):
-    floor: float = 0.0
-    factor: float = 2.0
-
-    def at(self, t):
-        return max(self.floor, self.factor ** -(t // self.length))
-
-
-class HalvingStep(Step):
-    factor = 0.5
-
-    def at(self, t):
-        return self.factor ** (t // self.length)
+# A user's schedule may have commas in its options.
 
 
 @dataclass(frozen=True)
@@ -184,19 +168,6 @@ class Milestones(ComponentSpec):
 
     def at(self, t):
         return 0.5 ** sum(t >= int(time) for time in self.times.split(","))
-
-
-def test_a_subclass_of_step_keeps_its_class_attribute():
-    assert HalvingStep(10).at(20) == 0.25
-
-
-def test_a_subclass_of_step_keeps_its_fields_and_its_text(monkeypatch):
-    schedule = DividingStep(10, 0.125, 4)
-    assert [schedule.at(t) for t in (9, 10, 20)] == [1, 0.25, 0.125]
-    assert str(schedule) == "step:10,floor=0.125,factor=4"  # as checkpoints store it
-
-    monkeypatch.setitem(rate_factors._components, "dividing", DividingStep)
-    assert Rate.parse("1@dividing:10,floor=0.125,factor=4").factors == (schedule,)
 
 
 def test_a_users_factor_keeps_the_commas_in_its_option(monkeypatch):

@@ -69,7 +69,6 @@ def test_spaces_do_not_matter():
         ("bsp / allreduce / topk:yes / whole / sgd:0.1", "requires a ratio in (0, 1]"),
         ("bsp / allreduce / qsgd:yes / whole / sgd:0.1", "integer"),
         ("bsp / ps:servers=1,servers=2 / identity / whole / sgd:0.1", "specifies servers twice"),
-        ("bsp / allreduce:group=2,ranks_per_group=4", "specifies group twice"),
     ],
 )
 def test_invalid_spec_is_rejected_with_the_cause(spec, message):

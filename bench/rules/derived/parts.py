@@ -5,7 +5,6 @@ from dataclasses import fields
 from typing import Any, NoReturn
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import option_name
 
 
 class NoRuleError(ConfigurationError):
@@ -49,5 +48,4 @@ class Part:
         for option in fields(self._component):
             is_set = getattr(self._component, option.name) != option.default
             if is_set and option.name not in self._used:
-                name = option_name(self._component, option.name)
-                self.refuse(f"sets {name}, which is not covered")
+                self.refuse(f"sets {option.name}, which is not covered")

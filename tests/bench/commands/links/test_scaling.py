@@ -118,7 +118,7 @@ def test_servers_are_grouped_by_host_and_their_cells_say_so(
 
     for cell in table({}, {}, plan, workers):
         has_servers = cell.workers > 1 and cell.method.endswith("-PS")
-        marks = (architecture.ranks_per_group, server_hosts) if has_servers else (1, 0)
+        marks = (architecture.group, server_hosts) if has_servers else (1, 0)
         assert (cell.group, cell.server_hosts) == marks
 
 
