@@ -106,7 +106,8 @@ def difference(command):
         run.expected = np.concatenate([array.ravel() for array in model_of(arguments)])
         return result
 
-    cupy.cuda.Device(0).use()  # as in a new process
+    cupy.cuda.Stream.null.use()  # as in a new process
+    cupy.cuda.Device(0).use()
     run_main(shortened(name), [*options, "--device", "cuda"], on_cupy)
     WORLD.Barrier()
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+
 import cupy
 import numpy as np
 import pytest
@@ -52,6 +54,19 @@ def test_a_stream_waits_for_another_only_through_an_event():
     assert on_host(x) == 1
     side.synchronize()
     assert on_host(x) == 2
+
+
+def test_each_thread_has_its_own_default_stream():
+    def read():
+        with cupy.cuda.Stream.ptds:
+            return on_host(x)
+
+    x = cupy.zeros(1)
+    cuda(0).synchronize()
+    with cupy.cuda.Stream.ptds, ThreadPoolExecutor() as pool:
+        x += 1
+        assert pool.submit(read).result() == 0
+        assert read() == 1
 
 
 def test_a_misaligned_read_is_an_error_that_stays(monkeypatch):

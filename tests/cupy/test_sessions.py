@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 from cupy._core import _accelerator
 
+import mpiddl
 from mpiddl.arrays import all_finite
 from mpiddl.runtime.replicas import checksum
 from tests.launcher import launch
@@ -30,6 +31,31 @@ def test_streams_and_times(cuda_aware, tmp_path):
     arguments = ["-m", "tests.cupy.sessions", str(tmp_path)]
     job = launch(2, arguments, extra={"MPIDDL_CUDA_AWARE": cuda_aware})
     assert job.code == 0, job.all
+
+
+@pytest.mark.parametrize("chosen_by", ["script", "variable"])
+def test_the_per_thread_default_stream_gives_the_models_of_numpy(chosen_by):
+    variable = {"CUPY_CUDA_PER_THREAD_DEFAULT_STREAM": str(int(chosen_by == "variable"))}
+    job = launch(2, ["-m", "tests.cupy.per_thread_stream", chosen_by], extra=variable)
+    assert job.code == 0, job.all
+
+
+def test_a_step_keeps_a_stream_that_was_chosen_by_use():
+    class ForgetfulStream(cupy.cuda.Stream):
+        """Ends a block as CuPy 14.0 to 14.2 do, which forget a stream that `use` has chosen."""
+
+        def __exit__(self, *error):
+            super().__exit__(*error)
+            cupy.cuda.Stream.null.use()
+
+    stream = ForgetfulStream(non_blocking=True)
+    stream.use()
+    try:
+        with mpiddl.Trainer(cupy.ones(64), "bsp / allreduce") as trainer:
+            trainer.step(cupy.ones(64))
+            assert cupy.cuda.get_current_stream() == stream
+    finally:
+        cupy.cuda.Stream.null.use()
 
 
 @needs_pytorch

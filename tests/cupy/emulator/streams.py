@@ -8,7 +8,8 @@ import numpy as np
 from tests.cupy.mock_runtime import _gpu, _record
 
 NOT_READY = 600  # cudaErrorNotReady
-DEFAULT_HANDLES = (0, 1, 2)  # the null, the legacy and the per-thread stream
+LEGACY_HANDLE = 1  # the null stream under another name
+PER_THREAD_HANDLE = 2  # another stream in each thread
 
 errors: list[int] = []  # of kernels; every later synchronization returns the first
 _lock = threading.RLock()
@@ -34,13 +35,15 @@ class Stream:
         return errors[0] if errors else 0
 
 
-_streams: dict[tuple[int, int], Stream] = defaultdict(Stream)
+_streams: dict[tuple[int, int | threading.Thread], Stream] = defaultdict(Stream)
 _events: dict[int, tuple[Stream, int]] = {}  # the stream, and its length at the record
 
 
 def find(handle):
     """Return the stream `handle` of the current GPU."""
-    return _streams[_gpu(), 0 if handle in DEFAULT_HANDLES else handle]
+    if handle == PER_THREAD_HANDLE:
+        return _streams[_gpu(), threading.current_thread()]
+    return _streams[_gpu(), 0 if handle == LEGACY_HANDLE else handle]
 
 
 def enqueue(handle, work):
