@@ -14,6 +14,7 @@ from bench import verify_theory
 from bench.cli import parse
 from bench.commands.verify import overview, quadratics, report
 from bench.commands.verify.judging import LibraryResult
+from mpiddl.errors import ConfigurationError
 from theory.catalogue import THEOREMS
 from theory.testbed.measured import CheckResult
 from theory.verify import command
@@ -67,7 +68,7 @@ def output(monkeypatch, tmp_path, capsys):
             results = [*map(run, NAMES), *map(control, NAMES), *mpi]
             out = options.out if writes else None
             code = report.report(Console(), out, {}, theory, results, verbose=options.verbose)
-            return nullcontext(SimpleNamespace(returncode=exit_code or code))
+            return nullcontext(SimpleNamespace(returncode=exit_code or code, wait=int))
 
         monkeypatch.setattr(
             command, "_run_in_parallel", lambda names: [(x, given.get(x, [])) for x in names]
@@ -123,6 +124,14 @@ def test_the_file_of_rates_begins_with_the_table_of_the_methods(monkeypatch, tmp
     assert written.startswith(methods)
     assert "Local error feedback" in methods
     assert "bsp-nonconvex" in written.removeprefix(methods)
+
+
+@pytest.mark.parametrize("name", ["theory-report.json", "out/theory.json", "out/theory-rates.txt"])
+def test_an_output_that_cannot_be_written_is_refused_before_the_work(output, capsys, name):
+    Path(name).mkdir(parents=True)
+    with pytest.raises(ConfigurationError, match=name):
+        output()
+    assert not capsys.readouterr().out
 
 
 def test_what_was_left_out_is_said(output):
