@@ -24,9 +24,10 @@ TIME_KEYS = {q + u: UNITS[u] for q in ("", "time", "times", "duration") for u in
 FIELDS = {"backward": BACKWARD_KEYS, "seconds": TIME_KEYS}
 SUBSECOND = "|".join(unit for unit, seconds in TIME_UNITS.items() if seconds < 1)
 UNIT_DECLARATION = re.compile(  # matches a `field_key`
-    rf"(?:layers?|name|backward|bwd|pass|times?|durations?|units?|per|are|in)*({SUBSECOND})"
+    rf"(?:layers?|name|backward|bwd|pass|times?|durations?|units?|per|are|in)*({SUBSECOND}|seconds)"
 )
-UNIT_MENTION = re.compile(rf"(?<![^\W\d_])({SUBSECOND})(?![^\W_])", re.IGNORECASE)
+OTHER_UNITS = r"(milli|micro|nano)s(ec\w*)?|[mun]secs|minutes|hours|\\xb5s"  # the last is undecoded
+UNIT_MENTION = re.compile(rf"(?i)(?<![^\W\d_])({SUBSECOND}|{OTHER_UNITS})(?![^\W_])")
 
 
 @dataclass(frozen=True, eq=False)
@@ -120,9 +121,9 @@ def _are_row_numbers(cells: list[str]) -> bool:
     return len(cells) > 1 and any(cells == [str(k + i) for i in range(len(cells))] for k in (0, 1))
 
 
-def _declared_unit(path: Path, text: str) -> float:
-    """Return the seconds per unit that a title or comment above the numbers declares, or 1."""
-    declared: dict[float, int] = {}
+def _declared_unit(path: Path, text: str, header_unit: float | None = None) -> float:
+    """Return the seconds per unit that the header, a title or a comment declares, or else 1."""
+    declared = {header_unit: 0} if header_unit else {}
     for number, line in enumerate(text.split("\n", tables.SAMPLE_LINES)[:-1], 1):
         if not tables.COMMENT.match(line) and re.search(r"\d", line):
             break
@@ -132,16 +133,15 @@ def _declared_unit(path: Path, text: str) -> float:
     if len(declared) > 1:
         raise file_error(path, max(declared.values()), "this is a second unit", "Keep one")
     for unit, number in declared.items():
-        notify(path, f"the times are read in units of {unit:g} s, as line {number} states")
+        if number and unit != 1:
+            notify(path, f"the times are read in units of {unit:g} s, as line {number} states")
         return unit
 
     if match := UNIT_MENTION.search(text):
         number = text.count("\n", 0, match.start()) + 1
-        notify(
-            path,
-            f"line {number} mentions {quoted(match[1])}, but the times are read as seconds; if "
-            f"that is their unit, name their column {match[1]}",
-        )
+        cause = f"{quoted(match[1])} is mentioned, but the unit of the times is not stated"
+        remedy = "Add a first line such as '# times in seconds' or '# times in ms'"
+        raise file_error(path, number, cause, remedy)
     return 1.0
 
 
@@ -206,7 +206,7 @@ def _from_table(table: Table, text: str) -> LayerTimes:
 
     used = [column, *index]
     if (units := _unit_column(table, column)) is None:
-        unit: Array = header_unit or _declared_unit(path, text)
+        unit: Array = _declared_unit(path, text, header_unit)
     else:
         unit = _row_units(table, units, header_unit)
         used = [*used, units]

@@ -40,6 +40,7 @@ def read(path, text=None):
         "# mlp, backward pass, seconds\n0.001\n0.25\n0.003\n",
         "Details,Values\nname,seconds\na,0.001\nb,0.25\nc,0.003\n",
         "[0.001, 0.25, 0.003]",
+        "# times in seconds\n# the link takes 5 ms\n0.001\n0.25\n0.003\n",
         '{"c": 0.003, "a": 0.001, "b": 0.25}',
     ],
 )
@@ -64,6 +65,9 @@ def test_a_first_time_of_zero_is_data(tmp_path, text):
         ("1,500\n1,200\n1,700\n", "line 1: .*decimals or thousands"),
         (".1 .2\n.3 .4\n.5 .6\n", "line 1: cannot tell which"),
         ("minutes\n1\n2\n3\n", "line 1: cannot tell which"),
+        ("# measured in ms on a V100\n1\n2\n3\n", "line 1: 'ms' is mentioned"),
+        ("1\n2\n3\n# all in microsecs\n", "line 4: 'microsecs' is mentioned"),
+        ("# times in ms\nseconds\n1\n2\n3\n", "line 1: this is a second unit"),
         (".1\n.2 .3\n.4\n", "line 2"),
         (".1\n-.2\n.4\n", "line 2: time 2 is -0.2"),
     ],
@@ -71,6 +75,11 @@ def test_a_first_time_of_zero_is_data(tmp_path, text):
 def test_ambiguous_times_are_refused(tmp_path, text, message):
     with pytest.raises(ConfigurationError, match=f"times, {message}"):
         read(tmp_path / "times", text)
+
+
+def test_a_unit_in_another_code_page_is_not_taken_for_seconds(tmp_path):
+    with pytest.raises(ConfigurationError, match="as UTF-8"):
+        read_times(tmp_path, "# times in \N{MICRO SIGN}s\n1\n2\n".encode("cp1252"))
 
 
 def test_a_file_of_more_than_20_mb_is_read(tmp_path):

@@ -165,7 +165,7 @@ def two_times(path):
         "1.5 ms\n3 ms\n",
         "b 3000 us\na 1.5 ms\n",
         "unit,layer,time\ns,b,0.003\nms,a,1.5\n",
-        "# in ms\nlayer,seconds\na,0.0015\nb,0.003\n",
+        "# converted from ms\nlayer,seconds\na,0.0015\nb,0.003\n",
     ],
 )
 def test_the_unit_of_layer_times_is_applied_wherever_it_is_stated(saved, text):
@@ -173,9 +173,10 @@ def test_the_unit_of_layer_times_is_applied_wherever_it_is_stated(saved, text):
 
 
 @pytest.mark.parametrize("text", ["# converted from ms\n0.5\n3\n", "0.5  # 500ms\n3\n"])
-def test_a_mere_mention_of_a_unit_draws_a_notice(saved, caplog, text):
-    assert two_times(saved(text)) == [0.5, 3]
-    assert "line 1 mentions 'ms'" in caplog.text
+def test_a_mere_mention_of_a_unit_needs_a_statement(saved, text):
+    with pytest.raises(ConfigurationError, match="line 1: 'ms' .*# times in seconds"):
+        two_times(saved(text))
+    assert two_times(saved(f"# times in seconds\n{text}")) == [0.5, 3]
 
 
 @pytest.mark.parametrize(

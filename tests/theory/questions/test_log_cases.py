@@ -56,7 +56,7 @@ CASES = {
 @pytest.mark.parametrize("name", CASES)
 def test_the_training_curve_is_read(name, read):
     log = read(CASES[name])
-    assert (points(log), log.warnings) == ([CURVE], [])
+    assert points(log) == [CURVE]
 
 
 def test_a_step_may_have_a_separator_of_thousands(read):
@@ -105,14 +105,11 @@ def test_the_loss_of_keras_evaluate_is_no_point_of_training(test_batches, read):
 def test_an_evaluation_bar_in_every_epoch_is_never_read_in_silence(test_batches, is_first, read):
     bars = [f"{test_batches}/{test_batches} - 2ms/step - loss: 7", "10/10 - 4ms/step - loss: {y}"]
     text = printed("\n".join(["Epoch {e}/40", *(bars if is_first else bars[::-1])]), length=10)
-    try:
-        (message,) = read(text).warnings
-    except InputError as error:  # after the longer bar, the steps go back
-        message = str(error)
-    assert "--where" in message
+    with pytest.raises(InputError, match="--where"):
+        read(text)
     if test_batches != 10:
         chosen = read(text, options={"where": {"end of counter": "10"}})
-        assert (points(chosen), chosen.warnings) == ([CURVE], [])
+        assert points(chosen) == [CURVE]
 
 
 @pytest.mark.parametrize("prefix", ["", "[rank{rank}]: "])
@@ -122,6 +119,11 @@ def test_ranks_that_print_at_their_own_pace_are_averaged(prefix, lag, read):
     line = prefix + "step {step} loss {loss}"
     lines = [line.format(rank=rank, step=step, loss=1 + 2 * rank) for _, step, rank in sorted(rows)]
     assert points(read("\n".join(lines))) == [[(step, 2) for step, _ in CURVE]]
+
+
+def test_ranks_with_the_prefix_of_pytorch_may_differ(read):
+    text = printed("[rank0]: step {t} loss 1\n[rank1]: step {t} loss 3")
+    assert points(read(text)) == [[(step, 2) for step, _ in CURVE]]
 
 
 def test_whole_runs_on_two_devices_are_not_taken_for_lagging_ranks(read):
@@ -140,7 +142,9 @@ def test_no_hint_leads_to_a_sparse_run_with_an_unknown_label(read):
 
 def test_a_result_is_no_heading_of_the_next_rank(read):
     text = printed("Validation accuracy: 0.9\nstep {t} loss 1\nstep {t} loss 3")
-    assert points(read(text)) == [[(step, 2) for step, _ in CURVE]]
+    assert points(read(text, options={"where": {"occurrence": "all"}})) == [
+        [(step, 2) for step, _ in CURVE]
+    ]
 
 
 def test_all_batches_of_a_test_are_left_out_of_their_epoch(read):

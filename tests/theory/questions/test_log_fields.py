@@ -98,15 +98,16 @@ def test_a_table_with_unknown_names_is_read_as_advised(tmp_path):
 def test_two_print_statements_are_not_taken_for_one_series(tmp_path):
     paths = write(tmp_path, "Gain after pass {step} 77\nError after pass {step} {loss}")
     assert points(read_log(paths, advised(paths)[0])) == [CURVE]
-    (warning,) = read_log(paths, {"loss": "5"}, steps_per_count=1).warnings
-    *_, option = re.findall(r"\(--where (.*?)\)", warning)
+    with pytest.raises(InputError) as refusal:
+        read_log(paths, {"loss": "5"}, steps_per_count=1)
+    *_, option = re.findall(r"\(--where (.*?)\)", str(refusal.value))
     where = dict([shlex.split(option)[0].split("=")])
     assert points(read_log(paths, {"loss": "5"}, where=where, steps_per_count=1)) == [COUNTED]
 
 
 def test_a_heading_with_a_number_in_the_same_place_is_no_loss(tmp_path):
     log = read_log(write(tmp_path, "Epoch {count}\nerror: {loss}"), {"loss": "2"})
-    assert (points(log), log.unit, log.warnings) == ([COUNTED], "epoch", [])
+    assert (points(log), log.unit) == ([COUNTED], "epoch")
 
 
 @pytest.mark.parametrize("separator", ",;\t ")

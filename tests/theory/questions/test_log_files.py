@@ -254,7 +254,8 @@ ORDERS = {
 
 @pytest.mark.parametrize("name", ORDERS)
 def test_steps_that_go_back_get_a_notice(name, read):
-    log = read(csv("step,loss", ORDERS[name]))
+    where = {"occurrence": "all"} if name == "mean" else {}
+    log = read(csv("step,loss", ORDERS[name]), options={"where": where})
     assert points(log) == [WHOLE]
     assert name.split(" a")[0] in " ".join(log.notices)
 

@@ -212,9 +212,19 @@ def command(tmp_path, monkeypatch, capsys):
 PLAIN = csv("step,loss", CURVE)
 
 
+def refusal(read, text, **options):
+    with pytest.raises(InputError) as error:
+        read(text, options=options)
+    return str(error.value)
+
+
+def series_in(message):
+    return [choice for _, choice in hints(message.partition("Choose one")[0])]
+
+
 def test_the_report_accounts_for_every_line(command):
     text = "Starting\n" + READABLE["named split"] + "\nloss=7\nstep=400 loss=1.25 split=train"
-    _, output = command(text, PLAIN)
+    _, output = command(text, PLAIN, "--restarts last")
     assert (
         "read             run: step from 'step', loss from 'loss'\n"
         "  points         40, from 5.899 at step 10 to 1.25 at step 400 (line 2 to line 47)\n"
@@ -222,7 +232,7 @@ def test_the_report_accounts_for_every_line(command):
         "'split'; 1 repeated, replaced or not finite\n"
         "read             base: "
     ) in output
-    record = json.loads(command(text, PLAIN, "--format json")[1])
+    record = json.loads(command(text, PLAIN, "--restarts last --format json")[1])
     assert record["read"][-1] == ["  lines left out", "none"]
 
 
@@ -263,14 +273,14 @@ def test_the_option_that_is_named_gives_the_verdict(run, base, options, command)
     ],
     ids=lambda text: text[:40],
 )
-def test_series_that_no_word_tells_apart_are_averaged_with_a_warning(text, read):
-    log = read(text)
-    assert points(log) == [[(step, (loss + 7) / 2) for step, loss in CURVE]]
-    (warning,) = log.warnings
-    assert re.search(r"2.3093 \(--where .* and 7 \(--where ", warning)
-    picked = [read(text, options={"where": choice}) for _, choice in hints(warning)]
+def test_series_that_no_word_tells_apart_are_refused(text, read):
+    message = refusal(read, text)
+    assert re.search(r"2.3093 \(--where .* and 7 \(--where ", message)
+    picked = [read(text, options={"where": choice}) for choice in series_in(message)]
     assert [points(log) for log in picked] == [[CURVE], [[(step, 7) for step, _ in CURVE]]]
-    assert not any(log.warnings for log in picked)
+    assert "--where occurrence=all" in message
+    mean = read(text, options={"where": {"occurrence": "all"}})
+    assert points(mean) == [[(step, (loss + 7) / 2) for step, loss in CURVE]]
 
 
 @pytest.mark.parametrize("ranks", [1, 2])
@@ -282,9 +292,12 @@ def test_no_hint_leads_to_an_occasional_extra_loss(ranks, test_comes_first, read
         test = [] if step % 50 else [(step, 7)]
         rows += test + training if test_comes_first else training + test
     text = csv("step,loss", rows)
-    choices = hints(read(text).warnings[0])
+    if test_comes_first and ranks == 1:  # as after a resumption
+        assert points(read(text)) == [CURVE]
+        return
+    choices = series_in(refusal(read, text))
     assert len(choices) == ranks
-    for _, choice in choices:
+    for choice in choices:
         assert points(read(text, options={"where": choice})) == [CURVE]
 
 
@@ -338,18 +351,16 @@ def test_losses_that_agree_are_averaged_whatever_the_words(between, read):
     line = "[alpha] step {0} loss {1}\n" + between + "[beta] step {0} loss {2}\n"
     log = read("".join(line.format(*row) for row in rows))
     assert points(log) == [[(step, (first + second) / 2) for step, first, second in rows]]
-    assert not log.warnings
 
 
 def test_the_batches_of_an_epoch_are_one_series(read):
     log = read(printed("epoch {e} loss {y}", "Validating...", length=50))
-    assert (len(points(log)[0]), log.warnings) == (8, [])
+    assert len(points(log)[0]) == 8
 
 
-def test_the_warning_stands_above_the_verdict_and_its_option_suits_the_baseline(command):
+def test_two_series_get_no_verdict_and_their_option_suits_the_baseline(command):
     text = printed("step {t} loss {y}\nstep {t} loss 7")
-    assert re.search(r"(?s)\nWARNING .*--where occurrence=1.*\nFAILS", command(text, PLAIN)[1])
-    assert len(json.loads(command(text, PLAIN, "--format json")[1])["warnings"]) == 1
+    assert command(text, PLAIN)[0] == command(text, PLAIN, "--restarts last")[0] == 2
     assert command(text, PLAIN, "--where occurrence=1")[0] == 0
 
 
@@ -364,9 +375,8 @@ def test_the_number_on_either_side_of_a_name_can_be_chosen(read):
     after = [[(step, 7) for step, _ in CURVE]]
     assert points(read(text, loss="loss#2")) == after
     assert points(read(text, loss="loss")) == [CURVE]
-    log = read(text)
-    ((_, choice),) = hints(log.warnings[0])
-    assert (points(log), points(read(text, **choice))) == (after, [CURVE])
+    choices = hints(refusal(read, text))
+    assert [points(read(text, **choice)) for _, choice in choices] == [[CURVE], after]
 
 
 def test_the_first_of_two_columns_with_one_name_is_offered_by_its_number(read):
@@ -380,7 +390,9 @@ def test_the_first_of_two_columns_with_one_name_is_offered_by_its_number(read):
 @pytest.mark.parametrize("seed", range(60))
 def test_a_generated_log_gives_its_curve(seed, read):
     text, curve, shape = sample(seed)
-    np.testing.assert_allclose(points(read(text)), [curve], rtol=1e-9, err_msg=str(shape))
+    may_differ = shape["ranks"] > 1 and shape["spread"] and not shape["names_ranks"]
+    log = read(text, options={"where": {"occurrence": "all"} if may_differ else {}})
+    np.testing.assert_allclose(points(log), [curve], rtol=1e-9, err_msg=str(shape))
 
 
 @pytest.mark.parametrize("length", [20, 100])
@@ -392,7 +404,8 @@ def test_the_later_of_two_values_can_be_chosen(length, read):
 
 def test_a_worker_that_also_evaluates_stays_in_the_mean(read):
     rows = [(t, 1 + k, "" if k or t % 100 else 7) for t, _ in CURVE for k in (0, 2)]
-    assert points(read(csv("step,loss,val_loss", rows))) == [[(t, 2) for t, _ in CURVE]]
+    log = read(csv("step,loss,val_loss", rows), options={"where": {"occurrence": "all"}})
+    assert points(log) == [[(t, 2) for t, _ in CURVE]]
 
 
 def test_dense_early_probes_do_not_outweigh_the_later_steps():
@@ -524,7 +537,7 @@ def test_a_run_is_resumed_with_another_setting(name, restarts, read):
     text = printed(f"{line} 2", curve=abandoned) + printed(f"{line} 1", curve=CURVE[20:])
     assert points(read(text, options={"restarts": restarts})) == [CURVE]
     interleaved = printed(f"{line} 2\nstep {{t}} loss 7 {name} 1")
-    assert f"--where {name}=2" in read(interleaved, options={"restarts": restarts}).warnings[0]
+    assert f"--where {name}=2" in refusal(read, interleaved, restarts=restarts)
 
 
 MANY_POINTS = [(step, 0.5) for step in range(1, 1001)]

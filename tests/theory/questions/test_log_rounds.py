@@ -74,11 +74,12 @@ def test_other_numbers_are_no_rounds(tmp_path, words):
         read(tmp_path, "", words + " {step}\nloss {loss}")
 
 
-@pytest.mark.parametrize(("name", "warnings"), [("Client Index", 0), ("client", 0), ("model", 1)])
-def test_the_losses_of_clients_may_differ(tmp_path, name, warnings):
-    log = read(tmp_path, f"round,{name},loss", "{round},0,{loss}\n{round},1,5")
-    assert log.columns["loss"][0].values[0] == 3.5
-    assert len(log.warnings) == warnings
+@pytest.mark.parametrize("name", ["Client Index", "client"])
+def test_the_losses_of_clients_may_differ(tmp_path, name):
+    rows = "{round},0,{loss}\n{round},1,5"
+    assert read(tmp_path, f"round,{name},loss", rows).columns["loss"][0].values[0] == 3.5
+    with pytest.raises(InputError, match="--where model=0"):
+        read(tmp_path, "round,model,loss", rows)
 
 
 def test_flowers_history_is_read_as_held_out_losses(tmp_path):

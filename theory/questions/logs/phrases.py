@@ -59,6 +59,7 @@ NOT_DATA = re.compile(
     r"|(?<![\d/])(\d{4}[-/]\d\d?[-/]\d\d?|\d\d?/\d\d?/\d{2,4}"  # dates
     r"|\d\d/\d\d,? \d\d:\d\d(:\d\d)?|\d\d?:\d\d:\d\d([.,]\d+)?)"  # times of day
 )
+RANK = re.compile(r"\[rank(?=\d)")  # PyTorch's prefix "[rank0]:"
 SENTENCE = re.compile(rf"(?i)loss( [a-z]+){{1,4}} (is|was)(?=:? {NUMBER})")  # "loss so far is 2.5"
 EPOCH_WITH_COUNTER = re.compile(r"^\[ ?(\d+), (\d+)\]")  # "[7, 10]"
 EPOCH_BEFORE_COUNTER = re.compile(  # "[7][10/50]" or "Train: 7 [10/50"
@@ -87,6 +88,7 @@ class _NumberAndName(NamedTuple):
 def as_pairs(text: str, chosen: Collection[str]) -> str:
     """Return a line in which PAIR finds each value. `chosen` are the names of --column."""
     line = " ".join(NOT_DATA.sub("", text).split())
+    line = RANK.sub("[rank ", line)
     line = SENTENCE.sub(lambda sentence: sentence[0].replace(" ", "_"), line)
     line = NUMBERS_FIRST.sub(lambda phrase: _names_first(phrase, chosen), line)
     if "[" not in line:  # saves two searches in most lines
@@ -123,7 +125,7 @@ def _names_first(phrase: re.Match[str], chosen: Collection[str]) -> str:
         if _is_metric(pairs[-1].name) or following.number.isdigit():
             return "".join(f" {pair.name}={pair.number}" for pair in pairs)
 
-        # Otherwise the loss follows its name. The number before it is kept for a warning.
+        # Otherwise the loss follows its name. The number before it is kept for a refusal.
         return text.replace(f"{number} {name}", f", {LOOSE_NUMBER}={number}, {name}")
     return text
 

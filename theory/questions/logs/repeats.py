@@ -1,12 +1,12 @@
 """Several losses at one step.
 
 The values decide before the words do. Losses that agree are averaged. If they differ and a word
-tells them apart, only the training rows count. If they differ and no word does, they are averaged,
-and a warning from `hints` shows each series.
+tells them apart, only the training rows count. If they differ and no word does, `hints`
+refuses the log and shows each series.
 
-Where only some steps have one more row, two exceptions apply. That row is no worker's, so a word
-alone sets it apart (`_is_occasional`). And without a word, the later value counts if it lies on the
-curve, as after a resumption (`averages_occasional_repeats`).
+Where only some steps have one more row, that row is no worker's, so a word alone sets it apart
+(`_is_occasional`). Without a word, the later value counts if it lies on the curve, as after a
+resumption.
 """
 
 import numpy as np
@@ -17,7 +17,6 @@ from theory.questions.logs.points import MIN_REGULAR, Mask, Points, exceeds_nois
 
 FALSE = {"", "0", "0.0", "false", "False", "FALSE"}  # as JSON, pandas and Excel write a flag
 TRUE = {"1", "1.0", "true", "True", "TRUE"}
-MAX_RESUMED_STEPS = 2  # so few repeated steps are no series, whatever their values
 
 
 def evaluations(points: Points) -> Mask:
@@ -30,18 +29,6 @@ def evaluations(points: Points) -> Mask:
             found |= _evaluations_between_steps(points, marked)
         found |= _evaluations_at_steps(points, marked)
     return found
-
-
-def averages_occasional_repeats(points: Points) -> bool:
-    """Whether differing losses are averaged even if few steps have them.
-
-    Otherwise the later one counts, as it should here:
-
-        step 10 loss 2.5
-        step 10 loss 2.4    (after "resuming from step 9")
-    """
-    repeated_steps = int(np.count_nonzero(points.counts > 1))
-    return repeated_steps > MAX_RESUMED_STEPS and not points.are_last_rows_smooth()
 
 
 def marked_rows(table: Table, column: int) -> Mask:
