@@ -189,8 +189,9 @@ def test_three_parts_keep_their_own_beta():
     assert "beta=0.6, easgd_beta=0.7, outer_beta=0.5" in rule.source
 
 
-def test_the_path_of_a_graph_stays_text(tmp_path):
-    path = tmp_path / 'a\\n"""b.txt'
+@pytest.mark.parametrize("file_name", ['a\\n"""b.txt', "r\udce9seau.txt"])
+def test_the_path_of_a_graph_stays_text(tmp_path, file_name):
+    path = tmp_path / file_name
     path.write_text("0 1\n1 2\n2 3\n")
     name = f"bsp / {Gossip(str(path))} / identity / whole / sgd:{LR}"
     assert distance(derived_rule(name).function, name, problem_of(4)) < 1e-9

@@ -82,7 +82,7 @@ def default_rows(problem):
         method = table_row(described_algorithm(spec.parsed, 8)) if table.is_linear else None
         record = bsp.record | {"method": method, "seconds_to_target": 1, "bytes_to_target": 1}
         record["evidence"] = "theory" if table.is_linear else "recursion"
-        vars(row).update(checks={"reference": Check(Status.PASSED, "")}, record=record)
+        vars(row).update(checks={"reference": Check(Status.PASSED, "")}, record=record, gap=bsp.gap)
         yield row
 
 
@@ -157,7 +157,9 @@ def test_a_network_is_listed_only_if_it_does_not_hold(rows, stored, status):
     assert last.plan.spec.short_text not in printed(rows, stored).partition("digits_mlp")[2]
 
     doubtful = replace(last)
-    vars(doubtful).update(checks={"bytes": Check(status, "the reason")}, record=last.record)
+    vars(doubtful).update(
+        checks={"bytes": Check(status, "the reason")}, record=last.record, gap=last.gap
+    )
     network = printed([*others, doubtful], stored).partition("digits_mlp")[2]
     assert last.plan.spec.short_text in network
     assert "the reason" in network
