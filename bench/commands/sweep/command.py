@@ -17,19 +17,22 @@ from typing import TYPE_CHECKING, TypeVar, cast
 
 import numpy as np
 
+from bench.commands.sweep.costs import simulate_with_fine_curve
 from bench.commands.sweep.options import SweepOptions
 from bench.commands.sweep.reuse import Key, Review, witnesses
 from bench.commands.sweep.runs import Choice, SweepExperiment, final_loss
 from bench.commands.sweep.store import RunStore
 from bench.harness.header import print_header
-from bench.harness.jobs import Execution, Job, Outcome
+from bench.harness.jobs import Job, Outcome
 from bench.harness.network import on_hosts, resolve_network
 from bench.harness.root import communicator, from_root, require_folder
-from bench.harness.runner import estimated_cost, simulate_job
+from bench.harness.runner import estimated_cost
 from bench.harness.variants import group_notices, ranks_per_host, shared_spec_files
 from bench.output.console import Progress
+from bench.output.files import PICTURE_CREATOR
 from bench.output.numbers import count
 from bench.output.ownership import Signature, json_keys
+from bench.output.schema import StoredRun
 from mpiddl.errors import ConfigurationError, Diverged, MpiddlError
 from mpiddl.inputs.errors import escaped
 from mpiddl.runtime.agreement import check_problem
@@ -45,6 +48,9 @@ T = TypeVar("T")
 RESULT_FILES = {
     "sweep.json": json_keys("epochs batch seeds stragglers left_out"),
     "sweep.csv": Signature(("problem,sharding,name,workers,variant,",)),
+    "step-sizes.csv": Signature(("problem,sharding,name,workers,seed,step_size,",)),
+    "training-loss.png": Signature((PICTURE_CREATOR,)),
+    "training-loss.pdf": Signature((PICTURE_CREATOR,)),
     **{
         f"{name}.{suffix}": Signature(("Matplotlib",), beside="sweep.json")
         for name in ("steps", "bytes", "time", "workers", "step-sizes")
@@ -89,9 +95,11 @@ class _ResumableRunner:
         self.comm = comm
         self.store = store
         self.progress = progress
+        self.seconds = seconds
         self.deadline = monotonic() + seconds
         self.outcomes: dict[Hashable, Outcome] = {}
         self.expired = False
+        self._saves = True
         self._not_reused: list[Job] = []
 
     def complete(self, title: str, jobs: Sequence[Job]) -> bool:
@@ -115,16 +123,26 @@ class _ResumableRunner:
             self.progress.estimate()
         return True
 
-    def _run_own(self, wave: Sequence[Job]) -> Execution | None:
+    def witness(self, jobs: Sequence[Job]) -> None:
+        """Run `jobs` without saving them, and only then start the time limit; collective.
+
+        With a plugin each call needs its own witnesses, which could use up the limit every time.
+        """
+        self._saves, self.deadline = False, inf
+        self.complete("repeating saved runs as witnesses", jobs)
+        self._saves, self.deadline = True, monotonic() + self.seconds
+
+    def _run_own(self, wave: Sequence[Job]) -> StoredRun | None:
         """Simulate this rank's job, and save it without waiting for the others."""
         if self.comm.rank >= len(wave):
             return None
         job = wave[self.comm.rank]
-        execution = _simulate(job)
-        if self.comm.size > 1:
+        run = _simulate(job)
+        if self.comm.size > 1 and self._saves:
+            self.store.add(job, run)
             with suppress(OSError):  # this host may lack the folder, so rank 0 saves it too
-                self.store.save(job, execution)
-        return execution
+                self.store.save(job)
+        return run
 
     def _load(self, jobs: Sequence[Job]) -> list[int]:
         """Load the saved jobs, and return the indices of the others."""
@@ -153,13 +171,15 @@ class _ResumableRunner:
             variants = ", ".join(dict.fromkeys(names))
             _warn(f"not reusing {count(len(names), 'saved run')} of {variants}: {reason}")
 
-    def _collect(self, wave: Sequence[Job], by_rank: Sequence[Execution | None]) -> bool:
+    def _collect(self, wave: Sequence[Job], by_rank: Sequence[StoredRun | None]) -> bool:
         """Save a finished wave on rank 0, and return whether the deadline has passed."""
         with _report_write_errors(self.store.folder):
-            for job, execution in zip(wave, by_rank, strict=False):
-                if execution and self.comm.rank == 0:
-                    self.store.save(job, execution)
-                    self.outcomes[job.key] = Outcome.of(job, execution, under_mpi=None, replay=None)
+            for job, run in zip(wave, by_rank, strict=False):
+                if run and self.comm.rank == 0:
+                    self.store.add(job, run)
+                    self.outcomes[job.key] = cast(Outcome, self.store.load(job))
+                    if self._saves:
+                        self.store.save(job)
         return monotonic() > self.deadline
 
 
@@ -167,14 +187,18 @@ def _warn(message: str) -> None:
     print(escaped(f"mpiddl: warning: {message}"), file=sys.stderr)
 
 
-def _simulate(job: Job) -> Execution:
+def _simulate(job: Job) -> StoredRun:
     """Simulate `job`. If its model failed after diverging, the curve has only the run's length."""
     try:
-        return replace(simulate_job(job), event_log=None)  # the log is large, and not used
+        execution, fine = simulate_with_fine_curve(job)
     except Diverged:
         length = {"clock": job.run.rounds, "step": job.run.variant.sync.start(job.run.rounds)}
-        last_point = tuple(length.get(column, nan) for column in COLUMNS)
-        return Execution(Curve((last_point,)), diverged=True, sent=0, received=0)
+        curve = Curve((tuple(length.get(column, nan) for column in COLUMNS),)).as_dict()
+        return StoredRun({}, curve, diverged=True, sent=0, received=0, fine_curve=curve)
+
+    traffic = execution.sent, execution.received
+    curve = execution.curve.as_dict()
+    return StoredRun({}, curve, execution.diverged, *traffic, fine_curve=fine.as_dict())
 
 
 def _check_saved_runs(runner: _ResumableRunner, experiment: SweepExperiment) -> bool:
@@ -190,17 +214,23 @@ def _check_saved_runs(runner: _ResumableRunner, experiment: SweepExperiment) -> 
     for reviews in chain(*_from_all(comm, review_own_rows)):
         store.reviews |= reviews
 
-    groups = [group for case in cases for group in store.in_doubt(experiment.possible_jobs(case))]
-    jobs = {job.key: job for group in groups for job, _ in witnesses(group)}
-    if jobs and not runner.complete("checking an earlier version's runs", [*jobs.values()]):
+    rows = [(row, store.in_doubt(row)) for row in map(experiment.possible_jobs, cases)]
+    groups = [group for _, in_doubt in rows for group in in_doubt]
+    jobs = [*{job.key: job for group in groups for job, _ in witnesses(group)}.values()]
+    if jobs and store.new_lineage:
+        runner.witness(jobs)
+    elif jobs and not runner.complete("checking an earlier version's runs", jobs):
         return False
 
-    def settle() -> None:
+    def settle() -> dict[Hashable, Review]:
         with _report_write_errors(store.folder):
-            for group in groups if comm.rank == 0 else ():
-                store.settle(group)
+            for row, in_doubt in rows:
+                if in_doubt:
+                    store.settle(row, in_doubt)
+        return store.reviews
 
-    _from_all(comm, settle)
+    # Every rank saves runs, so each needs their lineage.
+    store.reviews = _from_all(comm, settle if comm.rank == 0 else dict)[0]
     return True
 
 
@@ -269,7 +299,7 @@ def sweep(options: SweepOptions) -> None:
 
     from bench.commands.sweep import plots, results, tables  # rank 0 only
 
-    summary = results.summarize(experiment, choice, runner.outcomes, machine)
+    summary = results.summarize(experiment, choice, runner.outcomes, store.fine_curve, machine)
     tables.show(console, summary)
     for notice in notices:
         console.print(notice, markup=False)

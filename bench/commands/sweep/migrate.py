@@ -6,9 +6,11 @@ A run up to version 0.9 has no `origin`, so it is never reused without a witness
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
+from itertools import takewhile
 
+from bench.commands.sweep.costs import score_rounds
 from bench.commands.sweep.reuse import WEIGHTS_HASH
-from bench.output.schema import StoredRun
+from bench.output.schema import Numbers, StoredRun
 from mpiddl.checkpoint.migrate import upgrade_variant
 
 
@@ -39,5 +41,14 @@ def upgrade(runs: Sequence[StoredRun]) -> list[StoredRun]:
         contents = settings.pop("contents", None)
         if _setting(run) in changed:
             settings["code"] = f"{settings.get('code')} on the data {contents}"
-        upgraded.append(replace(run, settings=settings))
+        fine_curve = run.fine_curve or _start_of_fine_curve(run)
+        upgraded.append(replace(run, settings=settings, fine_curve=fine_curve))
     return upgraded
+
+
+def _start_of_fine_curve(run: StoredRun) -> dict[str, Numbers]:
+    """Return the points of a fine curve, as far as the snapshots include them all."""
+    index = {clock: position for position, clock in enumerate(run.curve.get("clock", ()))}
+    due = takewhile(index.__contains__, score_rounds(int(run.settings.get("rounds", 0))))
+    positions = [index[clock] for clock in due]
+    return {name: [column[at] for at in positions] for name, column in run.curve.items()}

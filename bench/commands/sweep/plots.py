@@ -14,6 +14,7 @@ import numpy as np
 
 from bench.commands.sweep.tables import metric_label, rows_by_setting
 from bench.html.pictures import can_draw, plot_style, set_ticks
+from bench.output.files import PICTURE_CREATOR
 from bench.output.schema import TEST_ACCURACY, SweepRecord, SweepRow
 from mpiddl.arrays import Array
 from mpiddl.inputs.errors import escaped
@@ -95,7 +96,8 @@ def _cost(cost: str, ax: Axes, title: str, rows: Sequence[SweepRow], styles: Sty
     for name, style in styles.items():
         line = [row for row in rows if row.name == name]
         values = [getattr(row, column) or np.nan for row in line]  # a log scale has no zero
-        ax.plot([row.workers for row in line], values, **style)
+        errors = [getattr(row, f"{column}_std") or 0 for row in line]
+        ax.errorbar([row.workers for row in line], values, errors, elinewidth=0.6, **style)
 
     _log_axis(ax, "workers", [row.workers for row in rows])
     ax.set(title=title, ylabel=f"{COSTS[cost]} to target")
@@ -106,7 +108,8 @@ def _cost(cost: str, ax: Axes, title: str, rows: Sequence[SweepRow], styles: Sty
         set_ticks(ax.yaxis, log=True, unit=cost, integer=False)
     else:
         ax.set_yticks([])
-        note = "zero" if 0 in costs else "not reached"
+        missing = "unknown" if any(row.cost_is_unknown for row in rows) else "not reached"
+        note = "zero" if 0 in costs else missing
         ax.text(0.5, 0.5, note, ha="center", transform=ax.transAxes)
 
 
@@ -152,7 +155,22 @@ def _curves(
     _score_axis(ax, f"{title}, {workers} workers", rows[0])
 
 
-def _figure(summary: SweepRecord, panels: Sequence[Panel]) -> Figure:
+def _losses(workers: int, ax: Axes, title: str, rows: Sequence[SweepRow], styles: Styles) -> None:
+    """Draw the training loss against steps, with a band of one standard deviation."""
+    curves = {row.name: row.curve for row in rows if row.workers == workers and row.curve}
+    for name, curve in curves.items():
+        steps, loss, deviation = np.array([curve.steps, curve.loss, curve.loss_std], dtype=float)
+        ax.plot(steps, loss, **styles[name])
+        band = loss - deviation, loss + deviation
+        ax.fill_between(steps, *band, color=styles[name]["color"], alpha=BAND_OPACITY, linewidth=0)
+
+    ax.set(title=f"{title}, {workers} workers", xlabel="steps per worker", ylabel="training loss")
+    if curves and all((loss or 0) > 0 for curve in curves.values() for loss in curve.loss):
+        ax.set_yscale("log")
+        set_ticks(ax.yaxis, log=True, unit="plain", integer=False)
+
+
+def _figure(summary: SweepRecord, panels: Sequence[Panel], has_target: bool = True) -> Figure:
     from matplotlib.figure import Figure
     from matplotlib.lines import Line2D
 
@@ -165,7 +183,8 @@ def _figure(summary: SweepRecord, panels: Sequence[Panel]) -> Figure:
         name: {"color": f"C{index}", "marker": next(markers)} for index, name in enumerate(labels)
     }
     legend = [Line2D([], [], label=labels[name], **style) for name, style in styles.items()]
-    legend.append(Line2D([], [], label="target", **TARGET_STYLE))
+    if has_target:
+        legend.append(Line2D([], [], label="target", **TARGET_STYLE))
 
     # The legend stands above the panels, and takes as many lines as it needs.
     groups = rows_by_setting(summary)
@@ -199,14 +218,15 @@ def save(folder: Path, summary: SweepRecord) -> list[str]:
         "time": [partial(_curves, "seconds", workers) for workers in counts],
         "workers": [_final_score, partial(_cost, "seconds"), partial(_cost, "bytes")],
         "step-sizes": [partial(_step_sizes, workers) for workers in counts],
+        "training-loss": [partial(_losses, workers) for workers in counts],
     }
 
     written = []
     with plot_style(MATPLOTLIB_SETTINGS):
         for name, panels in figures.items():
-            figure = _figure(summary, panels)
+            figure = _figure(summary, panels, name != "training-loss")
             for suffix in ("png", "pdf"):
                 with atomic_write(folder / f"{name}.{suffix}") as file:
-                    figure.savefig(file, format=suffix)
+                    figure.savefig(file, format=suffix, metadata={"Creator": PICTURE_CREATOR})
                 written.append(f"{name}.{suffix}")
     return written

@@ -1,17 +1,19 @@
 """The summary of a sweep: score and cost of each case at its selected step size."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace
 from math import inf
 from typing import Any, cast
 
 import numpy as np
 
+from bench.commands.sweep.costs import cost_to_target
 from bench.commands.sweep.problems import SweptProblem
 from bench.commands.sweep.runs import Choice, SweepCase, SweepExperiment, final_loss
-from bench.harness.jobs import Outcome, Outcomes
+from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.output import schema
 from bench.output.schema import TEST_ACCURACY, SweepCurve, SweepRecord, SweepRow, SweepTrial
+from mpiddl.runtime.record import Curve
 
 TARGET_FRACTION = 0.85  # of the first variant's best accuracy, or of its progress in another metric
 
@@ -20,21 +22,23 @@ def summarize(
     experiment: SweepExperiment,
     choice: Choice,
     finished: Outcomes,
+    fine_curve: Callable[[Job], Curve],
     machine: Mapping[str, Any],
 ) -> SweepRecord:
     """Return the contents of sweep.json."""
     options = experiment.options
-    rows = [
-        _row(experiment, case, choice[case], outcomes, finished)
-        for case, outcomes in experiment.sweep.outcomes(choice, finished).items()
-    ]
+    runs = experiment.sweep.outcomes(choice, finished)
+    rows = [_row(experiment, case, choice[case], runs[case], finished) for case in runs]
     targets = {
         name: _target(rows, name) if options.target is None else options.target
         for name in experiment.train_sizes
     }
 
     return SweepRecord(
-        rows=[_with_target(row, targets[row.problem]) for row in rows],
+        rows=[
+            _with_target(row, targets[row.problem], [fine_curve(run.job) for run in outcomes])
+            for row, outcomes in zip(rows, runs.values(), strict=True)
+        ],
         epochs=experiment.epochs,
         batch=options.batch,
         seeds=list(experiment.sweep.seeds),
@@ -108,15 +112,13 @@ def _row(
 
 
 def _mean_curve(outcomes: Sequence[Outcome], epochs_per_step: float) -> SweepCurve:
-    """Return the mean over seeds, with the score's standard deviation if there are several."""
+    """Return the mean over seeds, with standard deviations if there are several."""
     steps = outcomes[0].curve["step"]
     means = {}
     for column in ("seconds", "bytes", "loss", "accuracy"):
         means[column] = np.mean([run.curve[column] for run in outcomes], axis=0).tolist()
 
-    deviations: list[float | None] = [None] * len(steps)
-    if len(outcomes) > 1:
-        deviations = np.std([run.curve["accuracy"] for run in outcomes], axis=0, ddof=1).tolist()
+    deviations = _deviations([run.curve["accuracy"] for run in outcomes])
 
     epochs = epochs_per_step * steps
     return SweepCurve(
@@ -126,7 +128,15 @@ def _mean_curve(outcomes: Sequence[Outcome], epochs_per_step: float) -> SweepCur
         accuracy_std=deviations,
         score=means["accuracy"],
         score_std=deviations,
+        loss_std=_deviations([run.curve["loss"] for run in outcomes]),
     )
+
+
+def _deviations(by_seed: Sequence[Any]) -> list[float | None]:
+    """Return the standard deviation of each column (seeds, m); None if there is only one seed."""
+    if len(by_seed) == 1:
+        return [None] * len(by_seed[0])
+    return cast(list[float | None], np.std(by_seed, axis=0, ddof=1).tolist())
 
 
 def _target(rows: Sequence[SweepRow], problem: str) -> float | None:
@@ -143,28 +153,23 @@ def _target(rows: Sequence[SweepRow], problem: str) -> float | None:
     return float(baseline + TARGET_FRACTION * (best - baseline))
 
 
-def cost_to_target(
-    curve: SweepCurve, target: float, higher_is_better: bool = True
-) -> tuple[float, float] | None:
-    """Return the seconds and bytes until the score first reaches `target`, or None."""
-    score, seconds, sent = np.array([curve.score, curve.seconds, curve.bytes], dtype=float)
-    if not higher_is_better:
-        score = -score
-        target = -target
-    reached = np.flatnonzero(score >= target)
-    if not reached.size:
-        return None
+def _with_target(row: SweepRow, target: float | None, fine_curves: Sequence[Curve]) -> SweepRow:
+    """Return `row` with the mean of its seeds' costs, if all of them reach `target`."""
+    row = replace(row, target=target)
+    if row.curve is None or target is None:
+        return row
 
-    # Interpolate linearly between the snapshots before and after the crossing.
-    pair = slice(max(reached[0] - 1, 0), reached[0] + 1)
-    seconds_needed = np.interp(target, score[pair], seconds[pair])
-    bytes_needed = np.interp(target, score[pair], sent[pair])
-    return float(seconds_needed), float(bytes_needed)
+    costs = [cost_to_target(fine, target, row.higher_is_better) for fine in fine_curves]
+    if missed := [fine for fine, cost in zip(fine_curves, costs, strict=True) if cost is None]:
+        is_unknown = all(fine["step"][-1] < row.curve.steps[-1] for fine in missed)
+        return replace(row, cost_is_unknown=is_unknown)
 
-
-def _with_target(row: SweepRow, target: float | None) -> SweepRow:
-    cost = None
-    if row.curve and target is not None:
-        cost = cost_to_target(row.curve, target, row.higher_is_better)
-    seconds, sent = cost or (None, None)
-    return replace(row, target=target, seconds_to_target=seconds, bytes_to_target=sent)
+    seconds, sent = np.mean(np.array(costs), axis=0).tolist()
+    seconds_std, sent_std = _deviations(costs)
+    return replace(
+        row,
+        seconds_to_target=seconds,
+        bytes_to_target=sent,
+        seconds_to_target_std=seconds_std,
+        bytes_to_target_std=sent_std,
+    )

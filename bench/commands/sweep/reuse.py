@@ -6,6 +6,9 @@ what no source file holds, such as a setting from the environment.
 
 Other candidates are in doubt, as after an upgrade. Of a row's runs from one version, up to two
 *witnesses* are repeated in full, and all are reused if they agree. This is evidence, and no proof.
+
+A plugin may read a setting that acts only in later rounds, so with a plugin every run is in doubt.
+Runs that witnesses have shown to belong together share a *lineage*, which counts as their version.
 """
 
 import re
@@ -120,11 +123,16 @@ def _close(old: Sequence[float | None], new: Sequence[float | None], tolerance: 
 
 
 def review_row(
-    row: Sequence[tuple[Job, dict[str, str], list[StoredRun]]],
+    row: Sequence[tuple[Job, dict[str, str], list[StoredRun]]], lineage: str
 ) -> dict[Hashable, Review]:
-    """Review the jobs of one row, each with its settings and the saved runs that have those."""
+    """Review the jobs of one row, each with its settings and the saved runs that have those.
+
+    `lineage` is a new one if the sweep has a plugin, and else empty.
+    """
     sketches = {job.key: cast(SweptProblem, job.run.problem).data_sketch for job, _, _ in row}
     first_job = row[0][0]
+    if cast(SweptProblem, first_job.run.problem).factory.has_random_data:
+        lineage = ""  # no witness would repeat
     start = cache(lambda step_size, seed: _start(first_job, step_size, seed))
 
     # New runs refer to the same start as saved ones, so that resuming repeats only one.
@@ -136,7 +144,7 @@ def review_row(
     reviews = {}
     for job, settings, saved in row:
         data_hash, projection, tolerance = sketches[job.key]
-        origin = RunOrigin(data_hash, projection, start(step_size, seed), seed, step_size)
+        origin = RunOrigin(data_hash, projection, start(step_size, seed), seed, step_size, lineage)
         review = reviews[job.key] = Review(settings, origin)
         for run in saved:
             old = run.origin
@@ -144,8 +152,10 @@ def review_row(
                 review.in_doubt.append(run)
             elif old.data_hash != data_hash or abs(old.data_projection - projection) > tolerance:
                 review.why_dropped = OTHER_DATA
-            elif run.settings == settings and _close(
-                old.start, start(old.step_size, old.seed), START_ROUNDING
+            elif (
+                not lineage
+                and run.settings == settings
+                and _close(old.start, start(old.step_size, old.seed), START_ROUNDING)
             ):
                 review.run = run
             else:
@@ -156,16 +166,16 @@ def review_row(
 
 
 def by_version(candidates: Sequence[Candidate]) -> list[list[Candidate]]:
-    """Group the runs in doubt of one row, given oldest first."""
+    """Group the runs in doubt of one row, given oldest first; the newest group is first."""
     groups: dict[Hashable, list[Candidate]] = {}
     for job, run in candidates:
         version = (
             run.settings.get("code"),
-            run.origin and tuple(run.origin.start),
+            run.origin and (run.origin.lineage, *run.origin.start),
             run.diverged and job.key,  # a remedy for divergence need not show in other runs
         )
         groups.setdefault(version, []).append((job, run))
-    return list(groups.values())
+    return list(reversed(groups.values()))
 
 
 def witnesses(group: Sequence[Candidate]) -> list[Candidate]:

@@ -10,6 +10,7 @@ from dataclasses import asdict, replace
 from hashlib import sha256
 from pathlib import Path
 from typing import cast
+from uuid import uuid4
 
 import numpy as np
 
@@ -26,9 +27,9 @@ from bench.commands.sweep.reuse import (
     witnesses,
 )
 from bench.commands.sweep.sources import code_digest
-from bench.harness.jobs import Execution, Job, Outcome
+from bench.harness.jobs import Job, Outcome
 from bench.output.files import write
-from bench.output.schema import StoredRun, build
+from bench.output.schema import Numbers, StoredRun, build
 from mpiddl.errors import ConfigurationError
 from mpiddl.runtime.record import COLUMNS, Curve
 
@@ -46,6 +47,7 @@ class RunStore:
         self.reviews: dict[Hashable, Review] = {}  # by the key of the job
         self.damaged: set[str] = set()  # names of files
         self._code = code_digest(plugins)
+        self.new_lineage = uuid4().hex if plugins else ""
         self._saved: dict[str, list[StoredRun]] = {}
         self._order: dict[str, int] = {}  # in which runs were saved, by their settings
         for position, run in enumerate(self._read()):
@@ -59,7 +61,7 @@ class RunStore:
             settings = self._settings(job)
             saved = [run for key in _lookup_keys(settings) for run in self._saved.get(key, [])]
             entries.append((job, settings, saved))
-        return review_row(entries)
+        return review_row(entries, self.new_lineage)
 
     def _review_of(self, job: Job) -> Review:
         if job.key not in self.reviews:
@@ -71,20 +73,25 @@ class RunStore:
         run = self._review_of(job).run
         if run is None:
             return None
-        return Outcome(job, _curve(run), run.diverged, run.sent, run.received)
+        return Outcome(job, _curve(run.curve), run.diverged, run.sent, run.received)
 
-    def save(self, job: Job, execution: Execution | Outcome) -> None:
+    def fine_curve(self, job: Job) -> Curve:
+        """Return the fine curve of a finished job; see costs.py."""
+        run = self.reviews[job.key].run
+        assert run is not None
+        return _curve(run.fine_curve)
+
+    def add(self, job: Job, run: StoredRun) -> None:
+        """Make `run` the result of `job`, without writing it."""
+        self._review_of(job).run = run
+
+    def save(self, job: Job) -> None:
         """Write the result of `job` atomically; raise OSError if that fails."""
-        curve = execution.curve.as_dict()
-        self._write(
-            job, StoredRun({}, curve, execution.diverged, execution.sent, execution.received)
-        )
-
-    def _write(self, job: Job, run: StoredRun) -> None:
-        review = self._review_of(job)
-        review.run = replace(run, settings=review.settings, origin=review.origin)
+        review = self.reviews[job.key]
+        assert review.run is not None
+        run = replace(review.run, settings=review.settings, origin=review.origin)
         name = sha256(repr([review.settings, review.origin]).encode()).hexdigest()[:20]
-        write(self.folder / f"{name}.json", asdict(review.run), indent=None)
+        write(self.folder / f"{name}.json", asdict(run), indent=None)
 
     def in_doubt(self, row: Sequence[Job]) -> list[list[Candidate]]:
         """Return the groups of runs that could fill a gap in `row` if their witnesses repeat."""
@@ -93,17 +100,33 @@ class RunStore:
         groups = by_version(candidates)
         return [group for group in groups if not all(self.load(job) for job, _ in group)]
 
-    def settle(self, group: Sequence[Candidate]) -> None:
-        """Adopt or drop a `group` from `in_doubt`, once its witnesses have been repeated."""
-        pairs = [(old, self.reviews[job.key].run) for job, old in witnesses(group)]
-        holds = all(repeated and agree(old, repeated) for old, repeated in pairs)
-        for job, run in group:
+    def settle(self, row: Sequence[Job], groups: Sequence[Sequence[Candidate]]) -> None:
+        """Adopt or drop the `groups` in doubt of `row`, once their witnesses have been repeated."""
+        verdicts = [self._holds(group) for group in groups]
+        lineages: dict[str, bool] = {}  # whether all its groups hold
+        for group, holds in zip(groups, verdicts, strict=True):
+            if (origin := group[0][1].origin) and origin.lineage:
+                lineages[origin.lineage] = holds and lineages.get(origin.lineage, True)
+            for job, run in group:
+                review = self.reviews[job.key]
+                review.is_confirmed |= holds
+                if not holds:
+                    review.why_dropped = OTHER_RESULT
+                elif review.run is None:
+                    review.run = run
+
+        # The row continues a confirmed lineage, so that resuming adds no copies of its runs.
+        confirmed = next((lineage for lineage, holds in lineages.items() if holds), "")
+        for job in row:
             review = self.reviews[job.key]
-            review.is_confirmed |= holds
-            if not holds:
-                review.why_dropped = OTHER_RESULT
-            elif review.run is None:
-                self._write(job, run)
+            if confirmed and review.origin.lineage:
+                review.origin = replace(review.origin, lineage=confirmed)
+            if review.run is not None:
+                self.save(job)
+
+    def _holds(self, group: Sequence[Candidate]) -> bool:
+        pairs = [(old, self.reviews[job.key].run) for job, old in witnesses(group)]
+        return all(repeated and agree(old, repeated) for old, repeated in pairs)
 
     def count_others(self) -> int:
         """Return how many runs in the folder have settings that this command does not list."""
@@ -140,7 +163,8 @@ class RunStore:
         for path in sorted(files, key=lambda file: file.stat().st_mtime):
             try:
                 run = build(StoredRun, json.loads(path.read_text("utf-8-sig")), str(path))
-                if int(run.settings["rounds"]) in _curve(run)["clock"]:
+                _curve(run.fine_curve or run.curve)  # raises if it is damaged
+                if int(run.settings["rounds"]) in _curve(run.curve)["clock"]:
                     runs.append(run)
                 else:
                     self.damaged.add(path.name)
@@ -160,6 +184,6 @@ def _lookup_keys(settings: Mapping[str, str]) -> list[str]:
     return [_key(settings), _key({**settings, "factory": unknown_factory(settings)})]
 
 
-def _curve(run: StoredRun) -> Curve:
-    rows = np.array([run.curve[name] for name in COLUMNS], dtype=np.float64).T
+def _curve(columns: Mapping[str, Numbers]) -> Curve:
+    rows = np.array([columns[name] for name in COLUMNS], dtype=np.float64).T
     return Curve(tuple(map(tuple, rows.tolist())))

@@ -17,9 +17,9 @@ CASES = "--problem digits_mlp --variant bsp --variant asp".split()
 
 def sweep(folder, *arguments, cases=CASES):
     """Run the command without plots; return its summary and the number of whole runs."""
-    jobs, simulated = [], command.simulate_job
+    jobs, simulated = [], command._simulate
     with pytest.MonkeyPatch.context() as patch, single_process():
-        patch.setattr(command, "simulate_job", lambda job: jobs.append(job) or simulated(job))
+        patch.setattr(command, "_simulate", lambda job: jobs.append(job) or simulated(job))
         patch.setattr(plots, "can_draw", lambda: False)
         command.sweep(parse(["sweep", *SMALL, *cases, *arguments, "--out", str(folder)]))
     return read(folder), len(jobs)

@@ -16,9 +16,8 @@ import mpiddl
 from bench.cli import parse
 from bench.commands.sweep import plots, sources, store
 from bench.commands.sweep.migrate import upgrade
-from bench.commands.sweep.results import cost_to_target
 from bench.commands.sweep.sources import code_digest
-from bench.output.schema import StoredRun, SweepCurve, SweepRow
+from bench.output.schema import StoredRun, SweepRow
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim.sgd import SGD
 from mpiddl.recipes import recipes
@@ -127,16 +126,6 @@ def test_a_diverged_row_has_no_numbers(tmp_path, capsys):
 
 
 @pytest.mark.parametrize(
-    ("target", "cost"), [(0.05, (0, 0)), (0.3, (1, 10)), (0.7, (5, 50)), (0.95, None)]
-)
-def test_cost_is_interpolated_at_the_first_crossing(target, cost):
-    curve = SweepCurve(
-        [], [0, 2, 4, 6, 8], [0, 20, 40, 60, 80], [], [], score=[0.1, 0.5, 0.5, 0.9, 0.2]
-    )
-    assert cost_to_target(curve, target) == pytest.approx(cost)
-
-
-@pytest.mark.parametrize(
     ("arguments", "message"),
     [
         (["--problem", "diabetes"], "diabetes has none"),
@@ -183,7 +172,7 @@ def test_a_sweep_that_is_killed_twice_resumes_on_other_ranks(original, tmp_path)
     assert "further seeds, 0 of 2 runs reused" in job.all
     assert read(tmp_path).rows == read(original).rows
     for suffix in ("png", "pdf"):
-        assert len([*tmp_path.glob(f"*.{suffix}")]) == 5 * plots.can_draw()
+        assert len([*tmp_path.glob(f"*.{suffix}")]) == 6 * plots.can_draw()
 
 
 @pytest.fixture(params=["0.2.0/sweep", "sweeps/0.8.0", "sweeps/0.9.0"])
@@ -384,3 +373,24 @@ def test_released_runs_on_changed_data_count_as_other_versions(last_hash, versio
         for seed, contents in (("0", "a"), ("1", "b"), ("0", last_hash))
     ]
     assert len({run.settings["code"] for run in upgrade(runs)}) == versions
+
+
+@pytest.mark.slow
+def test_every_step_size_is_listed_with_its_first_seeds_score(folder, capsys):
+    rows = sweep(folder)[0].rows
+    lines = [line.split() for line in capsys.readouterr().out.splitlines()]
+    listed = csv.DictReader((folder / "step-sizes.csv").read_text().splitlines())
+    scores = {(line["name"], float(line["step_size"])): float(line["score"]) for line in listed}
+    assert scores == {(row.name, one.step_size): one.score for row in rows for one in row.trials}
+    for row in rows:
+        small, large = (f"{100 * scores[row.name, step_size]:.1f}" for step_size in (0.01, 1))
+        assert [row.name, "4", small, f"{large}*"] in lines
+
+
+def test_the_training_loss_is_drawn_with_its_spread(original):
+    axes = pytest.importorskip("matplotlib.figure").Figure().subplots()
+    row = read(original).rows[0]
+    plots._losses(4, axes, "", [row], {"bsp": {"color": "C0"}})
+    assert axes.lines[0].get_xydata()[-1].tolist() == [12, row.loss]
+    steps, band = axes.collections[0].get_paths()[0].vertices.T
+    assert np.ptp(band[steps == 12]) == pytest.approx(2 * row.curve.loss_std[-1])

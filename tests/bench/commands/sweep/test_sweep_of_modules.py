@@ -223,7 +223,7 @@ def test_a_regression_is_scored_by_its_loss_or_metric(sweep_with, capsys, option
     expected = (module(POINTS[128:]) - POINTS[128:, :2]).abs().pow(power).mean().item()
 
     assert (row.metric, row.score, row.accuracy) == (name, pytest.approx(expected), None)
-    assert row.bytes_to_target == pytest.approx(0.85 * row.bytes)
+    assert 0 < row.bytes_to_target <= row.bytes
     output = capsys.readouterr().out
     assert f"target {name} {row.target:.4g} or lower" in output
     assert "left out: mine, sorted shards, 2 workers (bsp)" in output
