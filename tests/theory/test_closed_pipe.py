@@ -21,7 +21,6 @@ SLOW = [
     "theory rates",
     "theory table",
     "theory page",
-    "theory.verify.reductions",
     "mpiddl theory list",
 ]
 

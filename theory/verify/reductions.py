@@ -1,11 +1,8 @@
 """Reductions between theorems in special cases such as H = 1, lam = 0, delta = 1 or n = 1.
 
 Each reduction is proved symbolically: EQUALS by an exact zero test, IMPLIED_BY by the sign of the
-difference of the bounds on the first theorem's domain. ``python -m theory.verify.reductions`` lists
-them.
+difference of the bounds on the first theorem's domain.
 """
-
-import signal
 
 import sympy as sp
 
@@ -52,20 +49,3 @@ def reduction_failure(theorem: Theorem, reduction: Reduction) -> str:
     if difference.has(WEIGHT_DECAY**T) and domain.nonnegative(WEIGHT_DECAY, strict=True):
         difference = difference.xreplace({WEIGHT_DECAY**T: _FRACTION})
     return "" if domain.nonnegative(difference) else f"{left} is not proved to exceed {right}"
-
-
-def format_reductions() -> str:
-    """Return all reductions and their status as text, one per line."""
-    lines = []
-    for theorem in THEOREMS.values():
-        for reduction in theorem.reductions:
-            at = ", ".join(f"{x} = {v}" for x, v in reduction.substitution.items())
-            verdict = reduction_failure(theorem, reduction) or "proved"
-            relation = f"{reduction.relation.value} {reduction.to}"
-            lines.append(f"{theorem.name} at {at} {relation}: {verdict}")
-    return "\n".join(lines)
-
-
-if __name__ == "__main__":
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # end quietly if the reader has exited
-    print(format_reductions())

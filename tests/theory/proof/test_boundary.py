@@ -177,7 +177,7 @@ def test_side_conditions_are_tested_at_the_point(parameter, value, holds):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", ["divides", "other bound", "assumes", "unknown axiom"])
+@pytest.mark.parametrize("fault", ["divides", "other bound", "assumes", "unknown axiom", "none"])
 def test_a_faulty_derivation_at_a_point_is_refused(fault):
     def derive(proof):
         bound = SSP.derive(proof)
@@ -188,6 +188,8 @@ def test_a_faulty_derivation_at_a_point_is_refused(fault):
                 proof.axiom("heterogeneity", Vector.deviation("w"))
             elif fault == "unknown axiom":
                 proof.axiom("misspelled")
+            elif fault == "none":
+                return None
             else:
                 claim = proof.relax(proof.use_bound(sq(h), bound, "so"), Scalar("1"), sp.Integer(2))
                 return proof.isolate(claim, sq(h))

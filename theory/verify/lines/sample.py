@@ -1,7 +1,6 @@
 """The runs of one instance of the search, with the values that a proof's symbols have on them."""
 
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import cache, cached_property
 from math import ceil
@@ -16,7 +15,14 @@ from theory.testbed.recursions.delayed import arrival_schedules
 from theory.testbed.recursions.simulate import gradient_draws, simulate
 from theory.theorem import Theorem
 from theory.verify.search import hypotheses
-from theory.verify.search.instances import FreshDraws, Inadmissible, Instance, Stage, instance_at
+from theory.verify.search.instances import (
+    FreshDraws,
+    Inadmissible,
+    Instance,
+    Stage,
+    inadmissible_on_error,
+    instance_at,
+)
 from theory.verify.search.ratios import TOO_LARGE, choose_step
 from theory.verify.search.space import Point
 
@@ -62,7 +68,7 @@ class Sampler:
         instance, constants = self.instance(point)
         count = min(count, _TOTAL_ENTRIES // _entries(instance))
         instance = replace(instance, seeds=count if instance.is_random else 1)
-        with _inadmissible_on_error():
+        with inadmissible_on_error():
             trajectory = simulate(_seeded(instance, seed))
             values = constants | hypotheses.constants_of_run(instance, trajectory, constants)
             self._require_conditions(values)
@@ -88,9 +94,9 @@ class Sampler:
         if is_too_long or instance.objectives > MAX_OBJECTIVES or _entries(instance) > MAX_ENTRIES:
             raise Inadmissible(TOO_LARGE, Stage.SIZE)
 
-        with _inadmissible_on_error(Stage.CONSTRUCTION):
+        with inadmissible_on_error(Stage.CONSTRUCTION):
             values = _constants(instance)
-        with _inadmissible_on_error():
+        with inadmissible_on_error():
             hypotheses.admit(self.theorem, instance, values)
             fields = choose_step(self._conditions, self.setting, instance, values, point)
             self._require_conditions(values)
@@ -99,15 +105,6 @@ class Sampler:
     def _require_conditions(self, values: Mapping[str, float]) -> None:
         if not self._conditions.hold(values):
             raise Inadmissible(hypotheses.UNMET_CONDITIONS)
-
-
-@contextmanager
-def _inadmissible_on_error(stage: Stage = Stage.STATEMENT) -> Iterator[None]:
-    """Pass over an instance that has no such graph or recursion, or no value for a condition."""
-    try:
-        yield
-    except (ValueError, TypeError, ArithmeticError) as error:  # TypeError: a complex number
-        raise Inadmissible(str(error), stage) from None
 
 
 def _constants(instance: Instance) -> dict[str, float]:

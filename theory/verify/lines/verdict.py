@@ -79,7 +79,7 @@ def evaluate_lines(
 
     results = []
     for facts in derivations:
-        covered, name = _covered_part(theorem, facts, derivations)
+        covered, name = _covered_part(theorem, facts)
         with np.errstate(all="ignore"):  # a run may diverge, and a coefficient have a pole
             result = _LineTest(covered, facts, seed, levels).run(brief=brief)
         if result.failure and name:
@@ -98,9 +98,7 @@ def evaluate_lines(
     )
 
 
-def _covered_part(
-    theorem: Theorem, facts: Facts, derivations: Sequence[Facts]
-) -> tuple[Theorem, str]:
+def _covered_part(theorem: Theorem, facts: Facts) -> tuple[Theorem, str]:
     """Return the theorem with the conditions under which `facts` were derived, and their name."""
     domain = facts.hypotheses
     case = next(
@@ -109,10 +107,8 @@ def _covered_part(
 
     # A point with a derivation of its own belongs to that one. Its symbols lose their assumptions,
     # under which SymPy would take s = 0 to be false.
-    in_case = [x.hypotheses for x in derivations if x.hypotheses.conditions == domain.conditions]
-    derived_apart = [x for x in facts.points if domain.at(*x).point in [y.point for y in in_case]]
     at_point = [sp.Eq(sp.Symbol(x.name), value) for x, value in domain.point.items()]
-    elsewhere = [sp.Ne(sp.Symbol(x.name), value) for x, value in derived_apart]
+    elsewhere = [sp.Ne(sp.Symbol(x.name), value) for x, value in facts.points]
 
     conditions = (*domain.conditions, *at_point, *elsewhere)
     covered = replace(theorem, conditions=conditions, where={**theorem.where, **case.where})

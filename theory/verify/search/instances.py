@@ -14,7 +14,8 @@ The step size is chosen later, since its limit depends on those constants. A poi
 no valid trial raises `Inadmissible`, and the search passes over it.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import IntEnum, auto
 from functools import cache
@@ -71,6 +72,15 @@ class Inadmissible(Exception):
     def __init__(self, reason: str, stage: Stage = Stage.STATEMENT) -> None:
         super().__init__(reason)
         self.obstacle = Obstacle(stage, reason)
+
+
+@contextmanager
+def inadmissible_on_error(stage: Stage = Stage.STATEMENT) -> Iterator[None]:
+    """Pass over an instance that has no such graph or recursion, or no value for a formula."""
+    try:
+        yield
+    except (ValueError, TypeError, ArithmeticError) as error:  # TypeError: a complex number
+        raise Inadmissible(str(error) or "a formula has no value", stage) from None
 
 
 def main_obstacle(obstacles: Collection[Obstacle]) -> Obstacle:

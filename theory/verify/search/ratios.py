@@ -16,7 +16,14 @@ from theory.testbed.recursions.simulate import simulate
 from theory.theorem import Theorem
 from theory.verify.measures import MEASURES, is_average
 from theory.verify.search import hypotheses
-from theory.verify.search.instances import FreshDraws, Inadmissible, Instance, Stage, instance_at
+from theory.verify.search.instances import (
+    FreshDraws,
+    Inadmissible,
+    Instance,
+    Stage,
+    inadmissible_on_error,
+    instance_at,
+)
 from theory.verify.search.space import Point
 
 TOO_LARGE = "it needs runs beyond the limit of size"
@@ -79,10 +86,8 @@ class Experiment:
         if self.exact_only and instance.is_random:
             raise Inadmissible(TOO_LARGE, Stage.SIZE)
 
-        try:
+        with inadmissible_on_error(Stage.CONSTRUCTION):
             values = hypotheses.constants_of(instance)
-        except ValueError as error:  # such as a graph that n workers cannot form
-            raise Inadmissible(str(error), Stage.CONSTRUCTION) from None
 
         hypotheses.admit(theorem, instance, values)
         draws = FreshDraws(int(self._rng.integers(2**62)), rng=self._rng, models=instance.models)
@@ -90,20 +95,16 @@ class Experiment:
         instance = replace(instance, seeds=runs if instance.is_random else 1, draws=draws, **fields)
 
         self.work += _work(instance, runs)
-        try:
+        with inadmissible_on_error():
             trajectory = simulate(instance)
-        except ValueError as error:  # no recursion has this combination
-            raise Inadmissible(str(error)) from None
         values |= hypotheses.constants_of_run(instance, trajectory, values)
         run = _AllRuns(instance, instance.oracle(), trajectory, np.empty(0), values)
         errors = _errors(theorem.measure, run, instance)
 
-        try:
+        with inadmissible_on_error():
             if not self._conditions.hold(values):
                 raise Inadmissible(hypotheses.UNMET_CONDITIONS)
             bound = theorem.at(**values)
-        except (ValueError, TypeError, ArithmeticError) as error:  # TypeError: a complex number
-            raise Inadmissible(str(error) or "the bound has no value") from None
         if not np.isfinite(errors.sum() + bound):
             raise Inadmissible("the error or the bound overflows")
         return Sides(errors, bound, _rounding(theorem.measure, instance), values, instance)
@@ -117,10 +118,8 @@ def choose_step(
     point: Point,
 ) -> dict[str, Any]:
     """Return the trial's fields for the step size, and add its symbols to `values`."""
-    try:
+    with inadmissible_on_error():
         step = conditions.step_size(instance, values, point)
-    except (ValueError, TypeError, ArithmeticError) as error:  # TypeError: a complex number
-        raise Inadmissible(str(error)) from None
     if not 0 < step < inf:
         raise Inadmissible("the prescribed step size is not positive and finite")
     constants = hypotheses.step_constants(step, values)
