@@ -1,10 +1,13 @@
 """A user's Matplotlib settings change no picture that a command saves."""
 
+import re
+
 import matplotlib
 import numpy as np
 import pytest
 
 from bench.html import write_report
+from tests.launcher import launch_commands
 from tests.released.samples import unpack
 from theory.__main__ import main as theory_command
 
@@ -32,9 +35,22 @@ def test_the_plot_of_a_checked_log(tmp_path):
     np.savetxt(log, np.c_[steps, 1 / steps], delimiter=",", header="step,loss", comments="")
 
     def picture():
+        plot.unlink(missing_ok=True)
         theory_command(["check", str(log), "--baseline", str(log), "--plot", str(plot)])
         return plot.read_bytes()
 
     plain = picture()
     with matplotlib.rc_context(USERS):
         assert picture() == plain
+
+
+def test_the_figures_of_a_comparison_of_rules(tmp_path):
+    command = "rule --against sgd --workers 2 --sweep lr=0.3 --steps 8 --runs 4 --out".split()
+    prelude = f"import matplotlib; matplotlib.rcParams.update({USERS})"
+    (plain,) = launch_commands(1, [[*command, str(tmp_path / "plain")]])
+    (styled,) = launch_commands(1, [[*command, str(tmp_path / "styled")]], prelude)
+    assert (plain.code, styled.code) == (0, 0), styled.all
+
+    pages = (path.read_text("utf-8") for path in tmp_path.glob("*/report.html"))
+    first, second = (re.findall(r"base64,([^\"]+)", page) for page in pages)
+    assert first == second != []
