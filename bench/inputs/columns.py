@@ -2,12 +2,15 @@
 
 import re
 import unicodedata
+from collections import Counter
+from contextlib import suppress
 from dataclasses import replace
 
 import numpy as np
 
 from bench.inputs.arff import ArffTable
 from mpiddl.arrays import Array
+from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.errors import UNDECODED, file_error, quoted, quoted_list
 from mpiddl.inputs.tables import Table, is_missing, is_numeric, normalized
 
@@ -26,15 +29,9 @@ LABEL_NAME = re.compile(r"labels?|class|targets?")  # not y, which is often a co
 MAX_LISTED = 5  # columns in one message
 
 
-def _missing_mask(table: Table, column: int) -> Array:
-    cells = table.cells[:, column].tolist()
-    markers = set(filter(is_missing, set(cells)))
-    return np.array([cell in markers for cell in cells])
-
-
 def complete_rows(table: Table, columns: list[int], notices: list[str]) -> Table:
     """Return the rows that have a value in all `columns`."""
-    keep = ~np.any([_missing_mask(table, column) for column in columns], axis=0)
+    keep = ~np.any([table.missing(column) for column in columns], axis=0)
     if not keep.any():
         remedy = "Pass --missing fill, or check --label"
         raise file_error(table.path, None, "every row has a missing value", remedy)
@@ -47,16 +44,24 @@ def is_text(table: Table, column: int) -> bool:
     """Whether a column holds text. Numbers with typing errors, units or dates do not count."""
     if isinstance(table, ArffTable):
         return column in table.text_columns
-    cells = table.cells[:, column].tolist()
-    if all(map(is_numeric, cells[:100])):
+    first = table.cells[:100, column].tolist()
+    if all(map(is_numeric, first)):
         return False
+    if all(is_numeric(cell) or is_missing(cell) for cell in first):
+        with suppress(ConfigurationError):
+            table.optional_numbers(column)  # much faster than the test of each cell below
+            return False
 
-    present = {cell for cell in set(cells) if not is_missing(cell)}
-    numbers = set(filter(_looks_like_number, present))
-    texts = sum(cell in present and cell not in numbers for cell in cells)
+    counts = _present_counts(table, column)
+    numbers = [count for cell, count in counts.items() if _looks_like_number(cell)]
+    texts = counts.total() - sum(numbers)
     # Categories that are partly numbers, as in 2, 3, 4, 5more.
-    mixed = len(numbers) <= MAX_CATEGORIES and texts >= 2 and 10 * texts >= len(cells)
-    return texts > sum(cell in numbers for cell in cells) or mixed
+    mixed = len(numbers) <= MAX_CATEGORIES and texts >= 2 and 10 * texts >= len(table.cells)
+    return texts > sum(numbers) or mixed
+
+
+def _present_counts(table: Table, column: int) -> Counter[str]:
+    return Counter(table.cells[~table.missing(column), column].tolist())
 
 
 def _looks_like_number(cell: str) -> bool:
@@ -66,15 +71,15 @@ def _looks_like_number(cell: str) -> bool:
 
 def exclusion_reason(table: Table, column: int) -> str | None:
     """Return why a column is not used as a feature, or None."""
-    cells = table.cells[:, column].tolist()
+    cells = table.cells[:, column]
     if table.is_index(column):
         return "is a row index and is not used as a feature"
     if not (table.header and table.header[column]) and not any(cells):
         return "is empty and is skipped"
     if is_text(table, column):
-        present = [cell for cell in cells if not is_missing(cell)]
-        distinct = len(set(present))
-        if distinct == len(cells) >= 10 or distinct > max(MAX_CATEGORIES, len(present) / 2):
+        counts = _present_counts(table, column)
+        distinct = len(counts)
+        if distinct == len(cells) >= 10 or distinct > max(MAX_CATEGORIES, counts.total() / 2):
             return f"has {distinct:,} different texts, like an identifier, and is left out"
     return None
 
@@ -107,7 +112,7 @@ def label_advice(table: Table, columns: list[int], loss: str | None) -> str:
 
 def require_complete(table: Table, column: int, remedy: str) -> None:
     """Raise ConfigurationError with `remedy` at the first missing value of a column."""
-    for row in np.flatnonzero(_missing_mask(table, column)).tolist():
+    for row in np.flatnonzero(table.missing(column)).tolist():
         cell = table.cells[row, column]
         cause = f"{table.describe(column)} has a missing value{f' ({quoted(cell)})' * bool(cell)}"
         raise file_error(table.path, table.lines[row], cause, remedy)
@@ -127,23 +132,23 @@ def categories(table: Table, column: int, notices: list[str]) -> tuple[list[str]
         raise file_error(table.path, table.lines[cells.index(longest)], cause, remedy)
 
     # Texts that differ only in white space or Unicode form are one category.
-    texts = [
-        "" if is_missing(cell) else unicodedata.normalize("NFC", " ".join(cell.split()))
-        for cell in cells
-    ]
-    names = sorted(set(texts))  # an array of them would pad each text to the longest
+    texts = {
+        cell: "" if is_missing(cell) else unicodedata.normalize("NFC", " ".join(cell.split()))
+        for cell in set(cells)
+    }
+    names = sorted(set(texts.values()))  # an array of them would pad each text to the longest
     indices = {name: index for index, name in enumerate(names)}
 
     found = f"{len(names):,} categories ({quoted_list(names)})"
     notices.append(f"{table.describe(column)} has {found} and is one-hot encoded")
     if has_similar(names):
         notices.append(f"{table.describe(column)}: spellings that differ are separate categories")
-    return names, np.array([indices[text] for text in texts])
+    return names, np.array([indices[texts[cell]] for cell in cells])
 
 
 def impute_mean(table: Table, column: int, notices: list[str]) -> Array:
     """Return a numeric column with the mean in place of missing values."""
-    if not (absent := _missing_mask(table, column)).any():
+    if not (absent := table.missing(column)).any():
         return table.numbers(column)
     values = table.optional_numbers(column)
     values[absent] = 0 if absent.all() else values[~absent].mean()

@@ -237,9 +237,18 @@ class Table:
             if j not in used and (self.cells[:, j] != "").any() and not self.is_index(j)
         ]
 
+    def missing(self, column: int) -> Array:
+        """Return the mask (m,) of the cells that are empty or hold a marker such as NA."""
+        cells = self.cells[:, column]
+        mask = np.strings.str_len(cells) <= max(map(len, MISSING))  # rules out most numbers at once
+        short = cells[mask].tolist()
+        markers = set(filter(is_missing, set(short)))
+        mask[mask] = [cell in markers for cell in short] if markers else False
+        return mask
+
     def optional_numbers(self, column: int) -> Array:
         """Return a column like `numbers`, with NaN where a value is missing."""
-        missing = np.array([is_missing(cell) for cell in self.cells[:, column]], bool)
+        missing = self.missing(column)
         return np.where(missing, np.nan, self._parse(column, missing))
 
     def floats(self, column: int) -> Array:
@@ -268,18 +277,22 @@ class Table:
 
     def _parse(self, column: int, skipped: Array) -> Array:
         """Return a column as numbers, with 0 in the `skipped` rows."""
-        filled = self.cells[:, column].copy()
-        filled[skipped] = "0"
+        cells = self.cells[:, column].tolist()
+        for row in np.flatnonzero(skipped).tolist():
+            cells[row] = "0"
 
         # NumPy converts plain numbers at once; all other cells are rewritten one by one.
-        if "," not in self._decimal_marks:
+        joined = "".join(cells)
+        has_commas = "," in self._decimal_marks
+        is_plain = not has_commas or (self._decimal_marks == {","} and "." not in joined)
+        if is_plain and "_" not in joined:  # float("1_2") is 12
             with suppress(ValueError):
-                values = filled.astype(np.float64)
-                underscores = np.strings.count(filled, "_")  # float("1_2") is 12
-                if np.isfinite(values).all() and not underscores.any():
+                texts = [cell.replace(",", ".") for cell in cells] if has_commas else cells
+                values = np.array(texts, np.float64)
+                if np.isfinite(values).all():
                     return values
 
-        cells = filled.tolist() if skipped.any() else self.texts(column)
+        cells = cells if skipped.any() else self.texts(column)
         mark = self._decimal_mark(column, cells)
         grouping = re.compile(rf"[^-+\deE{mark}]")
         plain = (BOOLEANS.get(cell.lower(), cell).replace("\u2212", "-") for cell in cells)
@@ -337,7 +350,7 @@ def _records(path: Path, lines: Sequence[TextLine], separator: str) -> Iterator[
             if reader.line_num > start + 1 and any(separator in c and "\n" in c for c in row):
                 raise csv.Error("a quoted cell runs on into the next rows")
 
-            cells = [cell.strip() for cell in row]
+            cells = list(map(str.strip, row))
             while cells and not cells[-1]:
                 cells.pop()
             check_size(path, len(cells), MAX_COLUMNS, "columns")
