@@ -298,9 +298,9 @@ class Table:
         plain = (BOOLEANS.get(cell.lower(), cell).replace("\u2212", "-") for cell in cells)
         values = np.array([float(grouping.sub("", cell).replace(mark, ".")) for cell in plain])
 
-        for row in np.flatnonzero(~np.isfinite(values)):
+        for row in np.flatnonzero(~np.isfinite(values)).tolist():
             cause = f"holds {quoted(cells[row])}, which overflows float64"
-            raise self._error(int(row), column, cause, "Rescale the column")
+            raise self._error(row, column, cause, "Rescale the column")
         return values
 
     @cached_property
