@@ -34,14 +34,13 @@ class SGD(WeightDecayConfig):
         """Whether, as the outer optimizer, it applies the aggregated update unchanged."""
         return self.rate == 1 and not self.weight_decay
 
+    @property
+    def _is_plain_sgd(self) -> bool:
+        return type(self) is SGD and not self.weight_decay  # `AdaptiveStep` is a subclass
+
     def open(self, like: Array, layers: tuple[slice, ...]) -> Optimizer:
         """Return an optimizer for vectors like `like` (b,)."""
         return self.with_weight_decay(_SGD(self, like), like)
-
-
-def is_plain_sgd(config: object) -> bool:
-    """Return whether `config` is SGD without weight decay, which can step any part of a vector."""
-    return type(config) is SGD and not config.weight_decay
 
 
 class _SGD:
