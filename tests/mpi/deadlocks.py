@@ -18,7 +18,7 @@ def check_at_once(monkeypatch) -> list[mpiddl.Deadlock]:
     monkeypatch.setattr(threading, "enumerate", lambda: list(set(all_threads()) - of_earlier_tests))
 
     errors = []
-    monkeypatch.setattr(shutdown, "end_job", errors.append)
+    monkeypatch.setattr(shutdown, "end_job", lambda error, comm=None: errors.append(error))
     return errors
 
 
