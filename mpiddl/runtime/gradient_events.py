@@ -112,7 +112,7 @@ def _has_users_code(problem: object) -> bool:
     """Return whether a user has written `problem`, replaced a method of it or added a layer."""
     if isinstance(problem, OnDevice):
         return _has_users_code(problem.host)
-    if getattr(problem, "_counts_as_builtin", False):  # the models that the bench times
+    if getattr(problem, "_counts_as_builtin", False):  # the bench's own problems
         return False
     if not is_builtin(problem):
         return True
