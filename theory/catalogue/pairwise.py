@@ -42,7 +42,7 @@ from theory.symbols import G2, Delta, L, T, gam, n, nu, sigma2
 from theory.testbed import Floats
 from theory.testbed.measured import UPDATE_CHECK, RunStats
 from theory.testbed.trial import NegativeControl, Trial, controls_only, with_controls
-from theory.theorem import Reduction, Theorem, TunedStep
+from theory.theorem import Reduction, Theorem, TunedStep, on_first_use
 
 # --- The statement ---
 
@@ -76,21 +76,25 @@ CONSENSUS_ERROR = STEP**2 * G2 * RADIUS**2
 
 BOUND = 2 * Delta / (STEP * T) + STEP * L * G2 + L**2 * CONSENSUS_ERROR
 
-# The tuned step size balances the first term against each of the others, and keeps STEP <= 1 / L.
-DRIFT = L**2 * CONSENSUS_ERROR / gam**2  # the factor of gam^2 in the bound
-TUNED = TunedStep(
-    step=sp.Min(
-        n / L,
-        n * sp.sqrt(2 * Delta / (L * G2 * T)),
-        sp.cbrt(2 * n * Delta / (DRIFT * T)),
-    ),
-    value=2 * L * Delta / T
-    + 2 * sp.sqrt(2 * L * Delta * G2 / T)
-    + 2 * sp.cbrt(DRIFT) * sp.cbrt(2 * n * Delta / T) ** 2,
-    rate_T=-sp.Rational(1, 2),
-    rate_n=sp.Integer(0),
-    compute=tune_power_step(n / L),
-)
+
+@on_first_use
+def _tuned_step() -> TunedStep:
+    """Balance the first term of the bound against each of the others, and keep STEP <= 1 / L."""
+    drift = L**2 * CONSENSUS_ERROR / gam**2  # the factor of gam^2 in the bound
+    return TunedStep(
+        step=sp.Min(
+            n / L,
+            n * sp.sqrt(2 * Delta / (L * G2 * T)),
+            sp.cbrt(2 * n * Delta / (drift * T)),
+        ),
+        value=2 * L * Delta / T
+        + 2 * sp.sqrt(2 * L * Delta * G2 / T)
+        + 2 * sp.cbrt(drift) * sp.cbrt(2 * n * Delta / T) ** 2,
+        rate_T=-sp.Rational(1, 2),
+        rate_n=sp.Integer(0),
+        compute=tune_power_step(n / L),
+    )
+
 
 # With exact averaging (nu = 0), the algorithm is SGD on one worker with the step size gam / n.
 EXACT_AVERAGING = Reduction(
@@ -228,7 +232,7 @@ THEOREMS = (
         derive=nonconvex,
         setting=SETTING,
         perturbation=CONSENSUS_ERROR,
-        tuned=TUNED,
+        tuned=_tuned_step(),
         reductions=(EXACT_AVERAGING,),
     ),
 )

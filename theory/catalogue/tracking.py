@@ -201,13 +201,13 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 NAME = "gradient-tracking"
-_WEIGHT = CompiledExpression(NAME, CONSENSUS_WEIGHT)
 
 
 def _consensus(measured: RunStats, values: Values) -> tuple[Floats, float]:
     steps = range(1, int(values["T"]))  # consensus at t = 0
     bound_sum = sum(catalogue.THEOREMS[NAME].at(**{**values, "T": step}) for step in steps)
-    return time_average(measured.perturbation), bound_sum / _WEIGHT(values) ** 2 / values["T"]
+    weight = CompiledExpression(NAME, CONSENSUS_WEIGHT)(values)
+    return time_average(measured.perturbation), bound_sum / weight**2 / values["T"]
 
 
 STEP_INEQUALITIES = {

@@ -46,7 +46,7 @@ from theory.catalogue.shared.inequalities import (
     time_average,
 )
 from theory.catalogue.shared.lemmas import sq
-from theory.catalogue.shared.tuning import Relaxation, relax_to, tune_power_step
+from theory.catalogue.shared.tuning import Relaxation, relax_to, tune_power_step, with_rate_in_n
 from theory.catalogue.unbiased import quantized_descent, with_compression
 from theory.common.choices import EQUAL_SPEEDS, ISOTROPIC, NONCONVEX, ONE_STRAGGLER
 from theory.common.positivity import Domain
@@ -62,7 +62,7 @@ from theory.testbed import Floats
 from theory.testbed.measured import RunStats
 from theory.testbed.recursions.events import Delays
 from theory.testbed.trial import NegativeControl, Trial, controls_only, with_controls
-from theory.theorem import Reduction, Theorem, TunedStep
+from theory.theorem import Reduction, Theorem, TunedStep, on_first_use
 
 # --- Notation of the proofs ---
 
@@ -216,6 +216,7 @@ SSP_DELAYS = {taumax: (2 * s + 1) * (workers - 1), tauC: workers - 1, symbols.ta
 INITIAL_TERM = 2 * Delta / (gam * T)
 
 
+@on_first_use
 def tuned_step(
     mean: sp.Expr, delay: sp.Expr, factor: sp.Expr = UNIT, variance: sp.Expr = sigma2
 ) -> TunedStep:
@@ -353,7 +354,7 @@ FEEDBACK_THEOREMS = (
         derive=with_feedback,
         setting=SERVER_FEEDBACK,
         perturbation=gam**2 * G2 * RADIUS**2,
-        tuned=replace(bounds.tuned_step(RADIUS**2, noise=UNAVERAGED_VARIANCE), rate_n=ZERO),
+        tuned=with_rate_in_n(bounds.tuned_step(RADIUS**2, noise=UNAVERAGED_VARIANCE), ZERO),
         reductions=(
             Reduction("composition-G", {workers: UNIT}, target_values=FEEDBACK_AND_DELAY),
             Reduction("bsp-nonconvex", PLAIN_SGD, Relation.IMPLIED_BY, target_values={n: UNIT}),

@@ -31,6 +31,7 @@ from theory.catalogue.shared.tuning import (
     convex_tuning,
     relax_to,
     weighted_gap_tuning,
+    with_rate_in_n,
 )
 from theory.common.choices import EQUAL_SPEEDS, ISOTROPIC, ONE_STRAGGLER
 from theory.proof.derivation import Proof
@@ -159,7 +160,7 @@ def _convex(mean: sp.Expr, effective: sp.Expr) -> dict[str, Any]:
     return {
         "measure": Measure.GAP,
         "bound": start + gam * sigma2 / 2 + gam**2 * L * mean * sigma2,
-        "tuned": replace(tuned, rate_n=ZERO),
+        "tuned": with_rate_in_n(tuned, ZERO),
     }
 
 
@@ -174,7 +175,7 @@ def weighted_fields(curvature: sp.Expr, noise: sp.Expr, delay: sp.Expr) -> dict[
         "measure": Measure.WEIGHTED_GAP,
         "conditions": (gam * curvature <= 1,),
         "bound": WEIGHTED_GAP_BOUND.subs(sigma2, noise) + gam**2 * L * delay * noise / n,
-        "tuned": replace(tuned, rate_n=ZERO) if on_server else tuned,
+        "tuned": with_rate_in_n(tuned, ZERO) if on_server else tuned,
     }
 
 

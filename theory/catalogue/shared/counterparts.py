@@ -42,7 +42,7 @@ from theory.symbols import G2, R2, Delta, H, L, consensus_step, delta, gam, lam,
 from theory.testbed import Floats
 from theory.testbed.measured import RunStats
 from theory.testbed.trial import HIGH_HETEROGENEITY, Trial
-from theory.theorem import Reduction, Theorem
+from theory.theorem import Reduction, Theorem, TunedStep, on_first_use
 
 NOTATION = gaps.NOTATION | {
     "c": SymbolDef(
@@ -121,7 +121,6 @@ def with_bounded_gradients(
     """Return the statement for convex f_i that corresponds to a nonconvex theorem."""
     tuned = nonconvex.tuned
     setting = nonconvex.setting
-    initial_gap = {Delta: L * R2 / 2}
     assert tuned is not None
     assert setting is not None
     source = nonconvex.source
@@ -135,13 +134,15 @@ def with_bounded_gradients(
         bound=_convex_bound(nonconvex.bound),
         derive=derive,
         setting=setting.extended(notation=gaps.NOTATION),
-        tuned=replace(
-            tuned,
-            step=sp.Min(*(x.xreplace(initial_gap) for x in tuned.step.args), evaluate=False),
-            value=_convex_bound(tuned.value),
-        ),
+        tuned=_convex_tuning(tuned),
         reductions=(reduction,),
     )
+
+
+@on_first_use
+def _convex_tuning(tuned: TunedStep) -> TunedStep:
+    steps = (x.xreplace({Delta: L * R2 / 2}) for x in tuned.step.args)
+    return replace(tuned, step=sp.Min(*steps, evaluate=False), value=_convex_bound(tuned.value))
 
 
 def _convex_bound(bound: sp.Expr) -> sp.Expr:
