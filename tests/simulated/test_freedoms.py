@@ -91,7 +91,7 @@ def test_each_freedom_fails_without_the_librarys_care(used, monkeypatch):
     assert not fails(variant, used)
 
     events = "mpiddl.runtime.gradient_events"
-    monkeypatch.setattr("mpiddl.arrays.is_builtin", lambda component: True)
+    monkeypatch.setattr("mpiddl.arrays._is_builtin_class", lambda cls: True)
     monkeypatch.setattr(f"{events}._has_users_code", lambda problem: False)
     monkeypatch.setattr(f"{events}.GradientEvents._with_all_requests", lambda self, events: events)
     assert fails(variant, used)

@@ -19,11 +19,11 @@ Differs from the paper: the broadcast starts after the reduction instead of over
 
 from itertools import groupby
 
-from mpiddl.arrays import Array, ceil_div, namespace
+from mpiddl.arrays import Array, ceil_div
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces
-from mpiddl.comm.collectives.blocks import block
+from mpiddl.comm.collectives.blocks import block_part
+from mpiddl.comm.collectives.steps import ADD, SEND, STORE, Message, Step, length, run
 from mpiddl.comm.collectives.trees import Edge, edges
 from mpiddl.comm.engine import Task
 
@@ -33,33 +33,28 @@ PIECE_BYTES = 1 << 18  # maximum chunk size; its transfer time is a few latencie
 @allreduces.register("double_tree")
 def allreduce(comm: Communicator, x: Array, tag: int = 0, piece: int = PIECE_BYTES) -> Task[None]:
     """Sum x (b,) over all ranks, in place; chunks of at most `piece` bytes."""
-    require_writable(x)
-    halves = block(x, 0, 2), block(x, 1, 2)
-    count = max(1, ceil_div(halves[0].nbytes, max(piece, x.itemsize)))
-    parts = [[block(half, index, count) for index in range(count)] for half in halves]
-    scratch = namespace(x).empty(parts[0][0].size, x.dtype)
-    my_edges = [edge for edge in edges(comm.size) if comm.rank in (edge.child, edge.parent)]
+    return run(steps, comm, x, tag, piece)
 
+
+def steps(rank: int, size: int, entries: int, itemsize: int, piece: int) -> list[Step]:
+    """Return the steps of `rank`: all chunks up their trees, and then down."""
+    halves = block_part(entries, 0, 2), block_part(entries, 1, 2)
+    count = max(1, ceil_div(length(halves[0]) * itemsize, max(piece, itemsize)))
+    my_edges = [edge for edge in edges(size) if rank in (edge.child, edge.parent)]
+
+    def message(edge: Edge, index: int, broadcasting: bool) -> Message:
+        half = halves[edge.tree]
+        chunk = block_part(length(half), index, count)
+        part = slice(half.start + chunk.start, half.start + chunk.stop)
+        if rank == edge.child:
+            return Message(STORE if broadcasting else SEND, edge.parent, part)
+        return Message(SEND if broadcasting else ADD, edge.child, part)
+
+    found = []
     for broadcasting in (False, True):
         for _, transfers in groupby(_schedule(my_edges, count, broadcasting), lambda row: row[0]):
-            requests = []
-            target = None
-            for _, edge, index in transfers:
-                part = parts[edge.tree][index]
-                is_child = comm.rank == edge.child
-                peer = edge.parent if is_child else edge.child
-                if is_child != broadcasting:
-                    requests.append(comm.isend(part, peer, tag))
-                elif broadcasting:
-                    requests.append(comm.irecv(part, peer, tag))
-                else:
-                    target = part
-                    buffer = scratch[: part.size]
-                    requests.append(comm.irecv(buffer, peer, tag))
-
-            yield requests
-            if target is not None:
-                yield comm.add(target, buffer)
+            found.append(Step([message(edge, index, broadcasting) for _, edge, index in transfers]))
+    return found
 
 
 def _schedule(my_edges: list[Edge], count: int, broadcasting: bool) -> list[tuple[int, Edge, int]]:

@@ -20,22 +20,20 @@ Differs from the paper: all ranks of a node communicate across nodes, not just o
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces, halving_doubling, ring
 from mpiddl.comm.collectives.blocks import require_groups, square_side
-from mpiddl.comm.collectives.subgroup import subgroup
+from mpiddl.comm.collectives.steps import Step, run
 from mpiddl.comm.engine import Task
 
 
 @allreduces.register("hierarchical")
 def allreduce(comm: Communicator, x: Array, tag: int = 0, group: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place; `group` is the ranks per node, 0 for the default."""
-    require_writable(x)
     group = group or square_side(comm.size)
     require_groups(comm.size, group)
-    node, local_rank = divmod(comm.rank, group)
-    intra_node = subgroup(comm, range(node * group, (node + 1) * group))
-    inter_node = subgroup(comm, range(local_rank, comm.size, group))
-    shard = yield from ring.reduce_scatter(intra_node, x, tag)
-    yield from halving_doubling.allreduce(inter_node, shard, tag)
-    yield from ring.allgather_blocks(intra_node, x, tag)
+    yield from run(steps, comm, x, tag, group)
+
+
+def steps(rank: int, size: int, entries: int, itemsize: int, group: int) -> list[Step]:
+    """Return the steps of `rank`: a ring within its node, halving and doubling between nodes."""
+    return ring.steps_in_rows(rank, size, entries, itemsize, group, halving_doubling.steps)

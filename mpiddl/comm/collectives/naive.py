@@ -7,24 +7,23 @@ Sums    In rank order, independent of the entry's position.
 Source  The plain definition; the baseline that the others are measured against.
 """
 
-from mpiddl.arrays import Array, namespace
+from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces
+from mpiddl.comm.collectives.steps import ADD, SEND, STORE, Message, Step, run
 from mpiddl.comm.engine import Task
 
 
 @allreduces.register("naive")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place."""
-    require_writable(x)
-    if comm.rank:
-        yield comm.isend(x, 0, tag)
-        yield comm.irecv(x, 0, tag)
-        return
-    scratch = namespace(x).empty(x.size, x.dtype)
-    for source in range(1, comm.size):
-        yield comm.irecv(scratch, source, tag)
-        yield comm.add(x, scratch)
-    for dest in range(1, comm.size):
-        yield comm.isend(x, dest, tag)
+    return run(steps, comm, x, tag)
+
+
+def steps(rank: int, size: int, entries: int, itemsize: int) -> list[Step]:
+    """Return the steps of `rank`, each with one message of the whole vector."""
+    whole = slice(0, entries)
+    if rank:
+        return [Step([Message(SEND, 0, whole)]), Step([Message(STORE, 0, whole)])]
+    sums = [Step([Message(ADD, source, whole)]) for source in range(1, size)]
+    return sums + [Step([Message(SEND, dest, whole)]) for dest in range(1, size)]

@@ -17,11 +17,22 @@ Source  Patarasuk & Yuan, "Bandwidth optimal all-reduce algorithms for clusters 
         2009; the all-gather is its second half.
 """
 
-from mpiddl.arrays import Array, ceil_div, namespace
+from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allgathers, allreduces
-from mpiddl.comm.collectives.blocks import blocks, require_rows
+from mpiddl.comm.collectives.blocks import block, block_part, require_rows
+from mpiddl.comm.collectives.steps import (
+    ADD,
+    SEND,
+    STORE,
+    Action,
+    Message,
+    Pattern,
+    Step,
+    length,
+    run,
+    within,
+)
 from mpiddl.comm.engine import Task
 
 
@@ -29,63 +40,69 @@ from mpiddl.comm.engine import Task
 def allreduce(
     comm: Communicator, x: Array, tag: int = 0, *, mean: bool = False, source: Array = None
 ) -> Task[None]:
-    """Sum or average x (b,) over all ranks, in place; see `reduce_scatter` for `source`."""
-    require_writable(x)
-    block = yield from reduce_scatter(comm, x, tag, source)
-    if mean and comm.size > 1:
-        block /= comm.size
-    yield from allgather_blocks(comm, x, tag)
-
-
-def reduce_scatter(comm: Communicator, x: Array, tag: int = 0, source: Array = None) -> Task[Array]:
-    """Sum one block of x (b,) over all ranks, in place, and return it: block rank + 1.
+    """Sum or average x (b,) over all ranks, in place.
 
     On several ranks, `source` (b,) can be summed instead. It is only read, and x is only the
     result. That saves the caller a copy, and needs no scratch array.
     """
-    n = comm.size
-    if n == 1:
-        return x
+    return run(steps, comm, x, tag, mean=mean, source=source)
 
-    rank = comm.rank
-    right = (rank + 1) % n
-    left = (rank - 1) % n
-    parts = blocks(x, n)
-    if source is None:
-        scratch = namespace(x).empty(ceil_div(x.size, n), x.dtype)
-        addends = received = [scratch[: part.size] for part in parts]
-        outgoing = parts[rank]
-    else:
-        addends = blocks(source, n)
-        received = parts
-        outgoing = addends[rank]
 
-    sends = []
-    for step in range(n - 1):
-        index = rank - step - 1
-        sends.append(comm.isend(outgoing, right, tag))
-        yield comm.irecv(received[index], left, tag)
-        yield comm.add(parts[index], addends[index])
-        outgoing = parts[index]
-
-    yield sends
-    return parts[rank + 1 - n]
+def reduce_scatter(comm: Communicator, x: Array, tag: int = 0) -> Task[Array]:
+    """Sum one block of x (b,) over all ranks, in place, and return it: block rank + 1."""
+    yield from run(_reduce_scatter_steps, comm, x, tag)
+    return block(x, comm.rank + 1, comm.size)
 
 
 def allgather_blocks(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """All-gather the blocks of x (b,) produced by `reduce_scatter`, in place."""
-    n = comm.size
-    rank = comm.rank
-    right = (rank + 1) % n
-    left = (rank - 1) % n
-    parts = blocks(x, n)
-    sends = []
-    for step in range(n - 1):
-        outgoing = parts[(rank + 1 - step) % n]
-        incoming = parts[rank - step]
-        sends.append(comm.isend(outgoing, right, tag))
-        yield comm.irecv(incoming, left, tag)
-    yield sends
+    return run(_allgather_steps, comm, x, tag)
+
+
+def steps(rank: int, size: int, entries: int, itemsize: int) -> list[Step]:
+    """Return the steps of `rank`: one lap that sums the blocks, and one that gathers them."""
+    sums = _reduce_scatter_steps(rank, size, entries, itemsize)
+    return sums + _allgather_steps(rank, size, entries, itemsize)
+
+
+def steps_in_rows(
+    rank: int, size: int, entries: int, itemsize: int, width: int, in_columns: Pattern
+) -> list[Step]:
+    """Return the steps of `rank` in a grid whose rows are rings of `width` consecutive ranks.
+
+    Between the two laps, the ranks of a column sum their block by the pattern `in_columns`.
+    """
+    row, column = divmod(rank, width)
+    row_ranks = range(row * width, (row + 1) * width)
+    column_ranks = range(column, size, width)
+    shard = block_part(entries, column + 1, width)
+    return [
+        *within(row_ranks, _reduce_scatter_steps(column, width, entries, itemsize)),
+        *within(column_ranks, in_columns(row, size // width, length(shard), itemsize), shard.start),
+        *within(row_ranks, _allgather_steps(column, width, entries, itemsize)),
+    ]
+
+
+def _reduce_scatter_steps(rank: int, size: int, entries: int, itemsize: int) -> list[Step]:
+    return _lap(rank, size, entries, first_block=rank, action=ADD)
+
+
+def _allgather_steps(rank: int, size: int, entries: int, itemsize: int) -> list[Step]:
+    return _lap(rank, size, entries, first_block=rank + 1, action=STORE)
+
+
+def _lap(rank: int, size: int, entries: int, first_block: int, action: Action) -> list[Step]:
+    """Return steps that send `first_block` to the right, and then each block from the left."""
+    right = (rank + 1) % size
+    left = (rank - 1) % size
+    outgoing = block_part(entries, first_block, size)
+    lap = []
+    for step in range(1, size):
+        incoming = block_part(entries, first_block - step, size)
+        messages = Message(SEND, right, outgoing), Message(action, left, incoming)
+        lap.append(Step(messages, awaits_sends=False))
+        outgoing = incoming
+    return [*lap, Step([], awaits_sends=True)]
 
 
 @allgathers.register("ring")

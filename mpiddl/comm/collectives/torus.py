@@ -15,22 +15,20 @@ Source  Mikami et al., "Massively distributed SGD: ImageNet/ResNet-50 training i
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces, ring
 from mpiddl.comm.collectives.blocks import require_groups, square_side
-from mpiddl.comm.collectives.subgroup import subgroup
+from mpiddl.comm.collectives.steps import Step, run
 from mpiddl.comm.engine import Task
 
 
 @allreduces.register("torus")
 def allreduce(comm: Communicator, x: Array, tag: int = 0, group: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place; rows of `group` ranks, 0 for a square."""
-    require_writable(x)
     group = group or square_side(comm.size)
     require_groups(comm.size, group)
-    row, column = divmod(comm.rank, group)
-    row_comm = subgroup(comm, range(row * group, (row + 1) * group))
-    column_comm = subgroup(comm, range(column, comm.size, group))
-    shard = yield from ring.reduce_scatter(row_comm, x, tag)
-    yield from ring.allreduce(column_comm, shard, tag)
-    yield from ring.allgather_blocks(row_comm, x, tag)
+    yield from run(steps, comm, x, tag, group)
+
+
+def steps(rank: int, size: int, entries: int, itemsize: int, group: int) -> list[Step]:
+    """Return the steps of `rank`: rings in the rows and in the columns."""
+    return ring.steps_in_rows(rank, size, entries, itemsize, group, ring.steps)

@@ -10,30 +10,38 @@ Source  Thakur, Rabenseifner & Gropp, "Optimization of collective communication 
         MPICH", 2005, for the trees.
 """
 
-from mpiddl.arrays import Array, namespace
+from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.buffers import require_writable
 from mpiddl.comm.collectives import allreduces
-from mpiddl.comm.collectives.broadcast import broadcast
+from mpiddl.comm.collectives.steps import ADD, SEND, Message, Step, mirrored, run
 from mpiddl.comm.engine import Task
 
 
 @allreduces.register("tree")
 def allreduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks, in place."""
-    yield from reduce(comm, x, tag)
-    yield from broadcast(comm, x, 0, tag)
+    return run(steps, comm, x, tag)
 
 
 def reduce(comm: Communicator, x: Array, tag: int = 0) -> Task[None]:
     """Sum x (b,) over all ranks into that of rank 0; the others are left with partial sums."""
-    require_writable(x)
-    scratch = namespace(x).empty(x.size, x.dtype)
+    return run(_reduce_steps, comm, x, tag)
+
+
+def steps(rank: int, size: int, entries: int, itemsize: int) -> list[Step]:
+    """Return the steps of `rank`: up the tree, and down again."""
+    sums = _reduce_steps(rank, size, entries, itemsize)
+    return sums + mirrored(sums)
+
+
+def _reduce_steps(rank: int, size: int, entries: int, itemsize: int) -> list[Step]:
+    whole = slice(0, entries)
+    sums = []
     distance = 1
-    while distance < comm.size and not comm.rank & distance:
-        if comm.rank + distance < comm.size:
-            yield comm.irecv(scratch, comm.rank + distance, tag)
-            yield comm.add(x, scratch)
+    while distance < size and not rank & distance:
+        if rank + distance < size:
+            sums.append(Step([Message(ADD, rank + distance, whole)]))
         distance *= 2
-    if comm.rank:  # `distance` is the lowest set bit
-        yield comm.isend(x, comm.rank - distance, tag)
+    if rank:  # `distance` is the lowest set bit
+        sums.append(Step([Message(SEND, rank - distance, whole)]))
+    return sums

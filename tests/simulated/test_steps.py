@@ -1,0 +1,62 @@
+"""The steps of the all-reduces: one description gives the messages and the byte counts."""
+
+import numpy as np
+import pytest
+
+from mpiddl.comm.collectives import (
+    double_tree,
+    halving_doubling,
+    hierarchical,
+    naive,
+    recursive_doubling,
+    ring,
+    torus,
+    tree,
+)
+from mpiddl.comm.collectives.steps import run, sent_by
+from mpiddl.comm.simulated import Simulator
+
+ENTRIES = 23
+OPTIONS = {
+    naive: (),
+    tree: (),
+    recursive_doubling: (),
+    halving_doubling: (),
+    ring: (),
+    torus: (3,),
+    hierarchical: (3,),
+    double_tree: (32,),
+}
+
+
+@pytest.mark.parametrize("size", [3, 9])
+@pytest.mark.parametrize("module", OPTIONS, ids=lambda module: module.__name__.rpartition(".")[2])
+def test_an_allreduce_sends_what_its_steps_say(module, size):
+    def program(comm, engine):
+        x = np.arange(ENTRIES) * (comm.rank + 1.0)
+        yield from module.allreduce(comm, x, 0, *OPTIONS[module])
+        assert np.array_equal(x, np.arange(ENTRIES) * size * (size + 1) / 2)
+
+        steps = module.steps(comm.rank, size, ENTRIES, x.itemsize, *OPTIONS[module])
+        described = {peer: tuple(rest) for peer, *rest in sent_by(steps, x.itemsize) if rest[0]}
+        counted = {peer: (one.messages, one.bytes) for peer, one in comm.traffic.sent_to.items()}
+        assert described == counted
+
+    Simulator(size, batched=False).run(program)
+
+
+def test_a_pattern_is_asked_once_for_each_rank_and_size_of_vector():
+    asked = []
+
+    def pattern(rank, size, entries, itemsize):
+        asked.append((rank, entries))
+        return ring.steps(rank, size, entries, itemsize)
+
+    def program(comm, engine):
+        for entries in 5, 7, 5, 7:
+            x = np.ones(entries)
+            yield from run(pattern, comm, x, 0)
+            assert np.all(x == 2)
+
+    Simulator(2).run(program)
+    assert sorted(asked) == [(0, 5), (0, 7), (1, 5), (1, 7)]
