@@ -22,7 +22,7 @@ class FrozenParameters:
 
     def __init__(self, module: nn.Module) -> None:
         self._module = module
-        self._stamps: dict[str, tuple[int, ...]] = {}
+        self.stamps: dict[str, tuple[int, ...]] = {}  # as of the last `checksums`
         self._checksums: dict[str, int] = {}
 
     def checksums(self) -> dict[str, int]:
@@ -31,7 +31,7 @@ class FrozenParameters:
             if tensor.requires_grad or not tensor.numel():
                 continue
             stamp = _stamp(tensor)
-            if stamp != self._stamps.get(name):
-                self._stamps[name] = stamp
+            if stamp != self.stamps.get(name):
+                self.stamps[name] = stamp
                 self._checksums[name] = tensor_checksum(tensor.cpu())
         return dict(self._checksums)

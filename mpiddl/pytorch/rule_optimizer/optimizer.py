@@ -22,6 +22,7 @@ from mpiddl.pytorch.rule_optimizer import seeds
 from mpiddl.pytorch.rule_optimizer.arguments import checked_rule
 from mpiddl.pytorch.rule_optimizer.loop_warnings import LoopWarnings
 from mpiddl.pytorch.rule_optimizer.modes import TorchWorker
+from mpiddl.pytorch.rule_optimizer.progress import LocalProgress
 from mpiddl.pytorch.rule_optimizer.rule_model import (
     INSIDE_DDP,
     GradientOrigins,
@@ -162,12 +163,15 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
             processes=processes,
         )
         weights = self._model.flattened(flat.parameters)
-        number = own_comm.allgather(seeds.number_of_start(model, weights, seed))[0]
+        self._start = seeds.Start(model, weights, seed)
+        number = own_comm.allgather(self._start.number)[0]
         self._seed = seeds.seed_of_draws(seed, number)
         worker = self._new_worker(weights, seed=self._seed)
         self._session = RuleSession(own_comm, worker)
         self._initial_variables = digest_of_variables(checked.function)
         self._warnings = LoopWarnings(model, self._session)
+        self._session.after_round = self._warnings.check_updates
+        self._progress = LocalProgress()
 
         self.steps = 0
         self._steps_in_round = 0
@@ -222,13 +226,13 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
             session.worker.reply = None
             session.sits_out = False
         else:
-            session.proceed()
+            with self._progress.step(session.worker):
+                session.proceed()
 
         self.steps += 1
         self._steps_in_round = 0 if self._between_rounds else self._steps_in_round + 1
         self._require_finite(self._shown, "model")
         self._model.show(self._shown)
-        self._warnings.check_updates()
         return loss
 
     @contextmanager
@@ -329,7 +333,8 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
     def close(self) -> None:
         """Leave the workers' mean model on all ranks; collective.
 
-        Within a round, that is the mean of the points that their local steps have reached.
+        A worker within a round contributes the point that its local steps have reached, but
+        `state.x` if its last step went uphill or back to an earlier point, as in SAM and SVRG.
         Raises ConfigurationError if a rank has run out of data early. Later calls do nothing.
         """
         session = self._session
@@ -344,15 +349,15 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         if is_current:
             self._take_writes()
         session.meet("close()")
-        steps, unfinished = zip(
-            *session.comm.allgather((self.steps, self._steps_in_round)), strict=True
-        )
+        own = self.steps, self._steps_in_round, self._warnings.may_have_moved()
+        steps, unfinished, moved = zip(*session.comm.allgather(own), strict=True)
         if is_current:
-            reached = self._shown if self._steps_in_round else session.worker.state.x
+            is_ahead = self._steps_in_round and self._progress.is_at_iterate
+            reached = self._shown if is_ahead else session.worker.state.x
             self._model.show_mean(np.asarray(reached), self.steps)
             parameters = self._model.flat.parameters
             self._model.note_common(parameters)
-            seeds.note_result(self._model.module, self._model.flattened(parameters))
+            self._start.note_result(self._model.flattened(parameters))
         session.close()
 
         if len(set(steps)) > 1 and len(set(unfinished)) > 1:  # whole rounds may differ in steps
@@ -360,7 +365,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
                 f"rank {steps.index(min(steps))} ran out of data after {min(steps)} steps, and "
                 f"another took {max(steps)}: give all ranks equally many batches. {UNEQUAL_SHARDS}"
             )
-        self._warnings.after_close()
+        self._warnings.after_close(any(moved))
 
     def __enter__(self) -> Self:
         return self
@@ -409,6 +414,9 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         if not self._between_rounds:
             return False
         self._take_writes()
+        self._warnings.require_frozen()
+        if not self._session.rounds:
+            self._start.note_first_round(np.asarray(self._session.worker.state.x))
         self._session.start_round(self._lr)
         self._warnings.after_round_start()
 

@@ -6,7 +6,7 @@ collective call of the loop, or an error. So ranks that go different ways raise,
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from traceback import clear_frames
 from typing import TYPE_CHECKING, NoReturn, TypeVar
@@ -63,6 +63,7 @@ class RuleSession:
         self.sits_out = False  # whether the current step stands for a round of the other workers
         self.is_open = True
         self.lone_error: BaseException | None = None  # of which the other ranks know nothing
+        self.after_round: Callable[[], None] | None = None  # collective, and fails on all ranks
 
     def start_round(self, lr: float) -> None:
         """Run the rule up to its next gradient, past any rounds in which no worker takes one.
@@ -94,6 +95,9 @@ class RuleSession:
             worker.log.samples.clear()
             worker.log.compressors.clear()
             worker.log.gradients = 0
+            if self.after_round:
+                with self._ending_on_error():
+                    self.after_round()
         return headers
 
     def meet(self, call: str) -> None:
@@ -108,6 +112,7 @@ class RuleSession:
     def close(self) -> None:
         """End the rule where it is, and free the communicator."""
         self.is_open = False
+        self.after_round = None  # it may refer back to this session
         self.worker.close()
         self.comm.close()
         shutdown.open_communicators.pop(self.comm, None)

@@ -18,6 +18,7 @@ from mpiddl.rules.runtime import messages, unsent
 torch = pytest.importorskip("torch")
 nn = torch.nn
 RuleOptimizer = mpiddl.pytorch.RuleOptimizer
+seeds = mpiddl.pytorch.rule_optimizer.seeds
 pytestmark = [
     pytest.mark.mpi(min_size=2),
     pytest.mark.enough(3),
@@ -150,6 +151,16 @@ def test_a_lost_update_is_refused_on_all_ranks(rule):
         train()
 
 
+def test_one_rank_may_keep_its_model():
+    def rule(worker, state, lr):
+        y = state.x
+        y -= lr * worker.grad(y)
+        if worker.rank:
+            state.x = y
+
+    assert not np.array_equal(trained(rule, steps=9), weights(Network()))
+
+
 def test_a_look_ahead_is_no_lost_update():
     with warnings.catch_warnings(action="error"):
         trained(looks_ahead, 8)
@@ -275,6 +286,19 @@ def test_an_optimizer_that_continues_a_model_draws_anew(kind, between):
     assert run() == drawn
 
 
+@pytest.mark.parametrize("kind", DRAWS)
+def test_new_models_that_are_loaded_after_their_optimizer_draw_anew(kind, monkeypatch):
+    monkeypatch.setattr(seeds, "_last", seeds._last)  # later tests start afresh
+    last, drawn = Network(seed=2), []
+    for _ in range(5):
+        model = Network(seed=1)
+        with RuleOptimizer(model, drawing(kind, drawn), LR, seed=7) as optimizer:
+            model.load_state_dict(last.state_dict())
+            take_steps(model, optimizer, 1)
+        last = model
+    assert len(set(drawn[1:])) == 4
+
+
 @pytest.mark.filterwarnings("ignore:.*outside its state")
 @pytest.mark.parametrize("kind", DRAWS)
 def test_a_later_optimizer_of_a_model_resumes_with_its_draws(kind):
@@ -316,23 +340,36 @@ def test_a_new_optimizer_that_overwrites_a_head(is_personal, comm):
             model.head.bias += comm.rank if is_personal else 1
 
 
-@pytest.mark.parametrize("steps", [0, 2])
-@pytest.mark.parametrize("loads_head", [True, False])
-def test_a_resumed_model_with_other_frozen_parameters(loads_head, steps):
+def saved_with_other_head():
+    """Return a model with a frozen head, its optimizer's state, and a copy with the first head."""
     model = Network()
     model.head.requires_grad_(False)
     resumed = copy.deepcopy(model)
     with RuleOptimizer(model, "sgd", LR) as optimizer:
         optimizer.state_dict()
         model.head.weight.data.mul_(2)
-        saved = optimizer.state_dict()
+        return model, optimizer.state_dict(), resumed
 
-    with warns_once("parameter head.weight", only_if=not loads_head):
+
+@pytest.mark.parametrize(("head", "steps"), [("saved", 0), ("saved", 2), ("own", 2), (None, 0)])
+def test_a_resumed_model_with_other_frozen_parameters(head, steps):
+    model, saved, resumed = saved_with_other_head()
+    with warns_once("parameter head.weight", only_if=head != "saved"):
         with RuleOptimizer(resumed, "sgd", LR) as optimizer:
             optimizer.load_state_dict(saved)
-            if loads_head:
-                resumed.load_state_dict(model.state_dict())
+            if head:
+                resumed.load_state_dict((model if head == "saved" else resumed).state_dict())
             take_steps(resumed, optimizer, steps)
+
+
+def test_training_without_the_saved_frozen_parameters_is_refused_on_all_ranks(comm):
+    model, saved, resumed = saved_with_other_head()
+    with RuleOptimizer(resumed, "sgd", LR) as optimizer:
+        optimizer.load_state_dict(saved)
+        if comm.rank == 0:
+            resumed.load_state_dict(model.state_dict())
+        with pytest.raises(ConfigurationError, match="parameter head.weight"):
+            take_steps(resumed, optimizer, 1)
 
 
 def test_a_save_reads_a_frozen_parameter_only_after_a_change(monkeypatch):
@@ -421,6 +458,25 @@ def test_closing_within_a_round_keeps_its_steps(steps):
     assert trained("local_sgd", steps) == pytest.approx(weights(model), abs=1e-6)
     if steps <= 8:
         assert trained(stepping_on_the_state, steps) == pytest.approx(weights(model), abs=1e-6)
+
+
+def with_snapshot(worker, state, lr):
+    if worker.round == 0:
+        state.snapshot = state.x
+    gradient = worker.grad(state.x)
+    worker.grad(state.snapshot)
+    state.x -= lr * worker.mean(gradient)
+
+
+def sharpness_aware(worker, state, lr):
+    gradient = worker.grad(state.x)
+    shifted = state.x + 0.5 * gradient / np.linalg.norm(gradient)
+    state.x -= lr * worker.mean(worker.grad(shifted))
+
+
+@pytest.mark.parametrize("rule", [with_snapshot, sharpness_aware])
+def test_closing_within_a_round_leaves_no_probed_point(rule):
+    assert np.array_equal(trained(rule, steps=9), trained(rule, steps=8))
 
 
 def test_closing_after_a_mere_forward_pass_leaves_the_model_of_the_last_round():
