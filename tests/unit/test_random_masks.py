@@ -15,13 +15,13 @@ from mpiddl.compression.randk import RandK
 KEY = MessageKey(seed=3, sender=1, bucket=0)
 
 
-@pytest.mark.parametrize(("limit", "draws_per_message"), [(randk.MAX_CACHED_INDICES, 1), (0, 6)])
+@pytest.mark.parametrize(("limit", "draws_per_message"), [(randk.CACHE_BYTES, 1), (0, 6)])
 def test_a_message_has_one_draw(limit, draws_per_message, monkeypatch):
     keys = []
     draw = MessageKey.sender_rng
     monkeypatch.setattr(MessageKey, "sender_rng", lambda key: keys.append(key) or draw(key))
-    monkeypatch.setattr(randk, "MAX_CACHED_INDICES", limit)
-    randk._cached_indices.cache_clear()
+    monkeypatch.setattr(randk, "CACHE_BYTES", limit)
+    monkeypatch.setattr(randk, "_MASKS", randk._MaskCache())
 
     problem = mpiddl.problem("iso", workers=4, d=40)
     mpiddl.simulate(mpiddl.Run("bsp / allreduce / ef+randk:0.1", problem, rounds=3))
@@ -40,8 +40,16 @@ def test_kept_masks_equal_those_that_are_drawn_again(monkeypatch):
         return found
 
     kept = masks()
-    monkeypatch.setattr(randk, "MAX_CACHED_INDICES", 0)
+    monkeypatch.setattr(randk, "CACHE_BYTES", 0)
+    monkeypatch.setattr(randk, "_MASKS", randk._MaskCache())
     assert kept == masks()
+
+
+def test_the_kept_masks_stay_within_their_limit():
+    cache = randk._MaskCache()
+    for sequence in range(30):
+        cache.indices(RandK(0.5), 100_000, KEY.at(sequence))
+        assert 0 < sum(mask.nbytes for mask in cache._masks.values()) <= randk.CACHE_BYTES
 
 
 def test_a_users_inner_compressor_need_not_be_hashable():
