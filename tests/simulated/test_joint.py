@@ -140,8 +140,8 @@ def test_single_leader_selection_is_best_on_heterogeneous_data():
 @pytest.mark.parametrize("b", [0, 1, 2])
 def test_short_vectors(method, b):
     inputs = np.ones((3, 4, b))
-    assert (compress_jointly(f"{method}:1", inputs)[0] == 1).all()
-    assert not compress_jointly(f"{method}:1", np.zeros((3, 4, b)))[0].any()
+    assert (compress_jointly(f"{method}:1.0", inputs)[0] == 1).all()
+    assert not compress_jointly(f"{method}:1.0", np.zeros((3, 4, b)))[0].any()
 
 
 @pytest.mark.slow
