@@ -6,6 +6,7 @@ intervals of an eighth of the rounds so far. That of an earlier version's run ma
 
 from collections.abc import Collection
 from dataclasses import fields, replace
+from functools import cached_property
 from math import ceil
 from typing import NamedTuple
 
@@ -14,6 +15,7 @@ import numpy as np
 from bench.harness.jobs import Execution, Job
 from bench.harness.runner import simulate_job
 from mpiddl.runtime.record import Curve, snapshot_rounds
+from mpiddl.runtime.score_points import ScorePoints
 from mpiddl.train import Run
 
 INTERVAL = 1 / 8
@@ -35,9 +37,9 @@ def score_rounds(rounds: int) -> list[int]:
 
 
 class _ScoredRun(Run):
-    @property
-    def _score_rounds(self) -> Collection[int]:
-        return score_rounds(self.rounds)
+    @cached_property
+    def _score_points(self) -> ScorePoints:
+        return ScorePoints(score_rounds(self.rounds))
 
 
 def _at(curve: Curve, rounds: Collection[int]) -> Curve:

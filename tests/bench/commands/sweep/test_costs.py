@@ -2,15 +2,19 @@
 
 import csv
 import json
+from dataclasses import replace
 from math import nan
 
 import numpy as np
 import pytest
 
 import mpiddl
-from bench.commands.sweep.costs import cost_to_target, score_rounds
+from bench.commands.sweep.costs import cost_to_target, score_rounds, simulate_with_fine_curve
+from bench.harness.jobs import Job
+from bench.harness.runner import simulate_job
 from mpiddl.problems.network import NeuralNetwork
 from mpiddl.runtime.record import COLUMNS, Curve
+from mpiddl.runtime.snapshots import Snapshots
 from tests.bench.commands.sweep.sweeps import sweep
 
 LONG = "--sharding iid --epochs 3 --grid 1".split()  # 68 rounds
@@ -74,6 +78,22 @@ def test_the_fine_curve_takes_no_pass_over_the_training_data(tmp_path, monkeypat
     monkeypatch.setattr(NeuralNetwork, "loss", lambda *given: passes.append(1) or loss(*given))
     sweep(tmp_path, *LONG, "--seeds=1", "--snapshots=2", cases=BSP)
     assert 3 <= len(passes) < len(score_rounds(68)) / 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "parts", ["bsp / allreduce", "local:2 / gossip:path", "ssp:1 / allreduce", "asp / ps:servers=1"]
+)
+def test_a_point_of_the_fine_curve_keeps_one_model_and_has_the_exact_score(parts, monkeypatch):
+    problem = mpiddl.problem("digits_mlp", 4, sharding="disjoint")
+    run = mpiddl.Run(f"{parts} / sgd:0.5", problem, 24, eval_every=24)
+    every_round = simulate_job(Job(parts, replace(run, eval_every=1))).curve
+
+    sizes, put = [], Snapshots.put
+    monkeypatch.setattr(Snapshots, "put", lambda self, x: sizes.append(x.size) or put(self, x))
+    _, fine = simulate_with_fine_curve(Job(parts, run))
+    assert [*fine["accuracy"]] == [*every_round["accuracy"][score_rounds(24)]]
+    assert sum(sizes) / problem.layout.size <= len(fine.rows) + 2 * problem.workers
 
 
 @pytest.mark.slow
