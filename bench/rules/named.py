@@ -60,9 +60,12 @@ def shipped_name(name: str, graph: str, compressor: str) -> NamedRule:
 
 
 def training_hint(name: str) -> str:
-    """Return a sentence to append if `Run` would take a recipe's name for a part, else ""."""
-    is_also_part = recipes.resolve(name) and part_position(name) is not None
-    return f" To train it, type recipe:{name}." if is_also_part else ""
+    """Return a sentence to append if `Run` or the bench gives the name another meaning, else ""."""
+    if recipes.resolve(name):
+        return f" To train it, type recipe:{name}." if part_position(name) is not None else ""
+    if name in NAMED_VARIANTS and Variant.parse(NAMED_VARIANTS[name]) != variant_of(name)[0]:
+        return f" For the bench's row of this name, type '{NAMED_VARIANTS[name]}'."
+    return ""
 
 
 def is_written_out(name: str, variant: Variant) -> bool:

@@ -57,10 +57,17 @@ def function_from(source: str) -> RuleFunction:
 
 
 def variant_of(name: str) -> tuple[Variant, str]:
-    """Return the variant of a name, and its recipe with options if it is one."""
-    text = f"recipe:{name}" if recipes.resolve(name) else NAMED_VARIANTS.get(name, name)
-    meaning = resolve(text, EntryPoint.LIBRARY)
-    variant = recipes.parse(meaning.recipe) if meaning.recipe else Variant.parse(meaning.text)
+    """Return the variant of a name, and its recipe with options if it is one.
+
+    A recipe or a variant string, even of one part, goes before the bench's short name.
+    """
+    try:
+        meaning = resolve(f"recipe:{name}" if recipes.resolve(name) else name, EntryPoint.LIBRARY)
+        variant = recipes.parse(meaning.recipe) if meaning.recipe else Variant.parse(meaning.text)
+    except ConfigurationError:
+        if name not in NAMED_VARIANTS:
+            raise
+        return Variant.parse(NAMED_VARIANTS[name]), ""
     return variant, meaning.recipe
 
 

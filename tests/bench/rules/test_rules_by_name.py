@@ -12,11 +12,13 @@ import sympy as sp
 import mpiddl
 from bench.commands.prove.command import main as prove
 from bench.rules.derived import NoRuleError, derived_rule, variant_of
+from bench.rules.named import training_hint
 from bench.rules.prove import SHARD_WEIGHTS
 from bench.rules.worst_problem import WorstQuadratics
 from mpiddl.problems.least_squares import LeastSquares
 from mpiddl.recipes import recipes
 from mpiddl.rules.runtime.names import unknown_rule_message
+from mpiddl.short_names import NAMED_VARIANTS
 from theory.rules.worst_case.result import Quadratics
 
 pytestmark = pytest.mark.slow
@@ -205,3 +207,10 @@ def test_a_short_name_is_compared_as_the_variant_that_it_stands_for():
     found = mpiddl.compare_rules(names, workers=2, steps=32, runs=4, sweep={"lr": [0.3]})
     short, written_out, other = ([*curve["gap"]] for curve in found.curves.values())
     assert short == written_out != other
+
+
+@pytest.mark.parametrize(("name", "part"), [("top-k", "topk"), ("rand-k", "randk"), ("asp", "ASP")])
+def test_a_variant_of_one_part_goes_before_the_short_name_and_points_to_it(name, part):
+    assert variant_of(name)[0] == mpiddl.Variant.parse(part)
+    assert NAMED_VARIANTS[name] in training_hint(name)
+    assert not training_hint("local-16")
