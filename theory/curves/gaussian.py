@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from theory.curves.algorithm import Algorithm, Array, group_means
+from theory.curves.algorithm import Algorithm, Array, Channel, group_means
 from theory.curves.channels import BatchedChannel
 from theory.curves.draws import Draws, StreamId
 from theory.curves.objective import LinearModel
@@ -29,6 +29,12 @@ MIN_VARIANCE = 1e-20  # of a row's output, where it is a divisor
 # Added to a covariance's diagonal, since a singular one has no Cholesky factor.
 RELATIVE_JITTER = 1e-10  # times E|x|^2
 MIN_JITTER = 1e-200
+
+
+def fit_points(channel: Channel, senders: int, d: int) -> int:
+    """Return at how many points a round evaluates each sender's compressor."""
+    total = 0 if channel.is_opaque else FIT_POINTS
+    return max(total // senders, MIN_FIT_POINTS, 4 * d) // 2 * 2
 
 
 class Affine(NamedTuple):
@@ -222,7 +228,7 @@ class Linearization:
         unbiased compressor only the noise is fitted.
         """
         k, d = m.shape
-        points = max(FIT_POINTS // k, MIN_FIT_POINTS, 4 * d) // 2 * 2
+        points = fit_points(self.algorithm.uplink, k, d)
 
         # Whiten normal samples z, and take the inputs m + root z, where root root' = c.
         z = self.rng.standard_normal((k, points // 2, d))

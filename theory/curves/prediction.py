@@ -75,7 +75,9 @@ def unsupported_reason(
         return "moments are not derived for this architecture"
 
     # The compressors that it can linearize.
-    modelled = up.compressor in COMPRESSORS and up.compressor != choices.UNSCALED_SIGN
+    modelled = up.is_opaque or (
+        up.compressor in COMPRESSORS and up.compressor != choices.UNSCALED_SIGN
+    )
     if up.per_layer is not None:  # only the noise of an unbiased one is fitted, as without layers
         modelled = "omega" in algorithm.omega_delta()
     memories = ("",) if up.options.get("mask") == "shared" else ("", *choices.FULL_FEEDBACK)

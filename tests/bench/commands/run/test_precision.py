@@ -8,6 +8,8 @@ from rich.console import Console
 
 from bench.commands.run.curves.short_output import ShortPrinter
 from bench.commands.run.curves.terminal import Printer
+from bench.predictions.adapters import ExternalCompressor
+from bench.predictions.checks import Status
 from tests.bench.commands.run.test_invariance import judged, raw_data
 
 pytestmark = pytest.mark.slow
@@ -46,6 +48,7 @@ def test_too_few_runs_show_their_interval_and_their_ties(variant, monkeypatch):
     monkeypatch.setattr("bench.predictions.study.MAX_CALLS", 2000)
     rough, precise = judged(raw_data(loss="logistic"), variant, "bsp")
     assert 3 < rough.record["runs"] < 64
+    assert rough.record["predicted_gap"] is None  # it would take more calls than the runs
 
     for printer in Printer, ShortPrinter:
         text = printed(printer, [rough, precise])
@@ -54,3 +57,21 @@ def test_too_few_runs_show_their_interval_and_their_ties(variant, monkeypatch):
         expected = rough.gap.low / precise.gap.value, rough.gap.high / precise.gap.value
         assert [*map(float, limits)] == pytest.approx(expected, abs=0.006)
         assert re.search(rf"tie.*{re.escape(rough.name)}", text)
+
+
+@pytest.mark.parametrize("variant", [ONE_AT_A_TIME, "bsp / allreduce / randk:0.5*bf16"])
+def test_the_curve_is_predicted_by_calling_the_compressor(variant):
+    (row,) = judged(raw_data(loss="logistic"), variant)
+    assert row.plan.algorithm.uplink.is_opaque
+    assert row.checks["prediction"].status is Status.PASSED
+    assert row.record["predicted_gap"] == pytest.approx(row.gap.value, rel=0.1)
+
+
+def test_a_compressor_that_changes_over_the_rounds_gets_no_curve_and_no_failure(monkeypatch):
+    def weaker_later(self, v, stream, sender, seq, run):
+        return v if seq < 2 else v / 2
+
+    monkeypatch.setattr(ExternalCompressor, "compress", weaker_later)
+    (row,) = judged(raw_data(loss="logistic"), "bsp / allreduce / topk:0.5*bf16")
+    assert row.record["predicted_gap"] is None
+    assert row.checks["prediction"].status is Status.NOT_APPLICABLE
