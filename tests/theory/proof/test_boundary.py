@@ -14,7 +14,7 @@ from theory.proof.derivation import Proof, ProofError
 from theory.proof.forms import Scalar, Vector
 from theory.proof.lyapunov import define_lyapunov
 from theory.statement import positive
-from theory.symbols import G2, H, L, T, delta, gam, k, m, n, s, t
+from theory.symbols import G2, H, L, T, delta, gam, k, m, mu, n, s, t
 from theory.theorem import Case
 from theory.verify.boundary import derive_at_points, point_text
 from theory.verify.check import check, run_derivation
@@ -152,6 +152,28 @@ def test_a_division_is_refused_until_its_point_is_derived_or_excluded(divisor, p
     assert "may be 0" in checked(theorem, derive=at_another_point).verdict
     assert checked(theorem, derive=derive).ok
     assert checked(theorem, conditions=(gam * L <= 1, *positive(divisor))).ok
+
+
+@pytest.mark.parametrize(
+    ("condition", "forces"),
+    [(gam * L <= 1, True), (gam * L < 2, False), (gam * L >= 1, False), (gam * L * s <= s, False)],
+)
+def test_the_step_size_one_over_mu_may_leave_only_mu_equal_to_l(condition, forces):
+    proof = Proof(Domain([condition]).at(gam, 1 / mu))
+    assert proof.is_at(gam * mu, 1)
+    assert proof.domain.is_zero(1 - gam * L) == forces
+
+
+def test_a_condition_on_a_constant_of_ones_own_combines_with_others():
+    c = sp.Symbol("c", positive=True)
+    descent = (2 - c) * (1 - gam * L) + gam * L
+    assert Domain([gam * L <= 1, c < 2]).nonnegative(descent, strict=True)
+    assert not Domain([gam * L <= 1, c < 3]).nonnegative(descent)
+    assert not Domain([c <= 2]).nonnegative(2 - c, strict=True)
+    assert not Domain([c <= 2, c >= 2]).nonnegative(-c)
+
+    may_be_zero = sp.Symbol("c", nonnegative=True)
+    assert not Domain([may_be_zero < 2]).nonnegative(may_be_zero, strict=True)
 
 
 def test_a_point_that_cannot_be_solved_for_is_refused():

@@ -108,4 +108,4 @@ def test_a_multiplier_may_be_a_python_number():
     square = proof.axiom("square", Vector.mean("u"))
     total = certificate(proof, 3 * square.form, {"once": (1, square), "twice": (2, square)})
     assert total.form == 3 * square.form
-    assert not proof.unproved_steps
+    assert not proof._facts.unproved

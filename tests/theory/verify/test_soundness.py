@@ -271,7 +271,7 @@ def test_false_tuned_value_is_rejected():
 
 def test_new_axiom_needs_a_side_condition(monkeypatch):
     monkeypatch.setitem(AXIOMS, "wish", replace(AXIOMS["square"], terms=lambda: {"": FORGED.form}))
-    assert "has an entry" in problems(BSP.name, lambda p: p.isolate(p.axiom("wish"), sq(g)))
+    assert "needs an entry" in problems(BSP.name, lambda p: p.isolate(p.axiom("wish"), sq(g)))
     assert AXIOMS.keys() - SIDE_CONDITIONS.keys() == {"wish"}
 
 
