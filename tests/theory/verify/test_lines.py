@@ -325,6 +325,15 @@ def test_a_true_proof_with_unusual_conditions_is_tested_and_accepted(theorem):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("variance", "holds"), [(sigma2, True), (sigma2 / n, False)])
+def test_a_model_that_drifts_far_away_hides_no_false_line_at_earlier_steps(variance, holds):
+    theorem = variant("bsp-nonconvex", gam * L <= 1, T >= 4000, **BIASED)
+    result = evaluated(theorem, at_most(sq(NOISE.part("mean")), variance))
+    assert result.num_tested == 1
+    assert (not result.failure) == holds
+
+
+@pytest.mark.slow
 @pytest.mark.sampled(most=6)
 @pytest.mark.parametrize("name", THEOREMS)
 def test_the_lines_of_the_catalogue_hold(name):

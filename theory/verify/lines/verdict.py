@@ -249,7 +249,7 @@ def _excess(claim: _Claim, meaning: Meaning, *, cautious: bool = False) -> tuple
     total = meaning.total(claim.inequality.form, claim.line.scope)
     slack, size, weight = map(_with_mean, np.broadcast_arrays(*total))
     violation = np.abs(slack[0]) if claim.inequality.equality else -slack[0]
-    rounding = _RELATIVE_ROUNDING * size[0] + _ATOM_ROUNDING * meaning.atom_size * weight[0]
+    rounding = _RELATIVE_ROUNDING * size[0] + _ATOM_ROUNDING * weight[0]
     excess = violation - rounding - _COEFFICIENT_ROUNDING
     if len(slack) == 1:
         return excess, np.zeros_like(excess)
