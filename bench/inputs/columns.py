@@ -21,7 +21,7 @@ NUMBER_LIKE = re.compile(  # an amount, a date, or a number with a unit
     r"[-+(\u2212]?[$\u00a3\u20ac]?\s*\d[\d\s.,:/T-]*([%)$\u00a3\u20ac]|(\s|[.,]\d+)[^\W\d]{1,3})?"
 )
 RANGE = re.compile(r"\d+-\d+")  # an age group, unlike a date
-LONE_BYTE = re.compile(  # one that was not decoded, such as a currency or a non-breaking space
+LONE_BYTE = re.compile(  # one that was not decoded, such as a currency
     rf"(?<!{UNDECODED.pattern}){UNDECODED.pattern}(?!\\x)"
 )
 IDENTIFIER_NAME = re.compile(r"(.* )?id|index|#|unnamed: \d+")
@@ -65,7 +65,7 @@ def _present_counts(table: Table, column: int) -> Counter[str]:
 
 
 def _looks_like_number(cell: str) -> bool:
-    cell = LONE_BYTE.sub("", cell)
+    cell = LONE_BYTE.sub("", cell.replace(r"\xa0", ""))  # the latter is a non-breaking space
     return is_numeric(cell) or bool(NUMBER_LIKE.fullmatch(cell) and not RANGE.fullmatch(cell))
 
 

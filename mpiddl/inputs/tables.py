@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
-from itertools import chain, compress, islice, pairwise, product
+from itertools import chain, compress, islice, pairwise, product, zip_longest
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
 
@@ -380,8 +380,9 @@ def find_separator(
     if one_column and all(is_numeric(row) and len(row.split()) == 1 for row in rows):
         if "," not in header or not all("," in row for row in rows):
             return ";"
+    names = {mark: _split(header, mark) for mark in SEPARATORS}
     if not any(", " in row for row in rows):
-        header = header.replace(", ", " ")  # the comma of a title
+        names[","] = _split(header.replace(", ", " "), ",")  # the comma of a title
 
     cells = {mark: [_split(row, mark) for row in rows] for mark in SEPARATORS}
     marks = [mark for mark in SEPARATORS if _is_majority([len(row) > 1 for row in cells[mark]])]
@@ -394,7 +395,7 @@ def find_separator(
         width = Counter(map(len, cells[mark])).most_common(1)[0][0]
         may_be_title = mark == " " and (best_for_numbers != " " or "\t" in marks)  # it has spaces
         return (
-            len(_split(header, mark)) == width and not may_be_title,
+            len(names[mark]) == width and not may_be_title,
             _is_majority([not any(map(_is_text, row[:SAMPLE_CELLS])) for row in cells[mark]]),
             _is_majority([*map(bool, numbers[mark])]),
         )
@@ -424,14 +425,40 @@ def _is_majority(flags: Sequence[bool]) -> bool:
     return 2 * sum(flags) > len(flags)
 
 
-def _title_rows(sample: Sequence[_Record], width: int) -> int:
-    """Count the short rows of text above the table."""
+def _title_rows(path: Path, sample: Sequence[_Record], width: int, names: Collection[str]) -> int:
+    """Count the rows above the table; ConfigurationError if two of them fit it as the header."""
+    texts = next((k for k, row in enumerate(sample) if not all(map(_is_text, row.cells))), 0)
+    if texts > 1 and (width == 1 or _has_name(sample[texts - 1].cells, names)):
+        return texts - 1
+
     count = 0
     while len(sample[count].cells) < width and _is_text(sample[count].cells[0]):
         count += 1
+
+    if _is_text(sample[count].cells[0]) and _heads_numbers(sample[count + 1 :], width):
+        (line, first), (next_line, second) = sample[count : count + 2]
+        if len(first) != width or _has_name(second, names):
+            return count + 1
+        cause = f"this line and line {next_line} could both be the header"
+        raise file_error(path, line, cause, "If one is a title or holds units, start it with #")
     if not any(map(is_numeric, sample[count].cells)):  # a header follows
         return count
     return next((i for i in range(count) if len(sample[i].cells) > 1), count)
+
+
+def _has_name(cells: Iterable[str], names: Collection[str]) -> bool:
+    return not {*map(normalized, cells)}.isdisjoint(map(normalized, names))
+
+
+def _heads_numbers(records: Sequence[_Record], width: int) -> bool:
+    """Whether the first row is `width` texts that do not recur, with only numbers below one."""
+    rows = [record.cells for record in records]
+    if len(rows) < 2 or len(rows[0]) != width or not all(map(_is_text, rows[0])):
+        return False
+    columns = list(zip_longest(*rows, fillvalue=""))[:width]
+    if any(name in below for name, *below in columns):
+        return False
+    return any(is_numeric(below[0]) and not any(map(_is_text, below)) for _, *below in columns)
 
 
 def _has_text_header(sample: Sequence[_Record]) -> bool:
@@ -459,7 +486,7 @@ def _has_header(sample: Sequence[_Record], names: Collection[str], notices: list
 
     texts = [cell for cell, others in columns if _is_text(cell) and cell not in others]
     numbers = [cell for cell in first if is_numeric(cell)]
-    if texts and (not numbers or {*map(normalized, texts)} & {*map(normalized, names)}):
+    if texts and (not numbers or _has_name(texts, names)):
         return True
 
     if len(numbers) > 1 and numbers == [str(j) for j in range(len(numbers))]:  # pandas' default
@@ -472,6 +499,14 @@ def _has_header(sample: Sequence[_Record], names: Collection[str], notices: list
     role = "column names, not as data" if header else "data, not as column names"
     notices.append(f"line {line} ({quoted_list(first)}) is read as {role}")
     return header
+
+
+def _may_have_decimal_commas(lines: Sequence[TextLine]) -> bool:
+    """Whether spaces split the rows evenly too, and leave every comma in a number: conv 0,5."""
+    rows = [re.sub(r'"[^"]*"', "_", line.text).split() for line in lines]
+    is_even = all(len(row) == len(rows[0]) > 1 for row in rows)
+    with_comma = [word for word in chain(*rows) if "," in word]
+    return is_even and bool(with_comma) and all(_is_number_with(x, ",") for x in with_comma)
 
 
 def _commented_rows(comments: Sequence[TextLine], separator: str, width: int) -> Iterator[_Record]:
@@ -502,7 +537,8 @@ def parse_table(
     header, as pandas writes by default.
     """
     lines, comments = split_lines(path, text, max_rows)
-    if lines and (hint := re.fullmatch(r'"?sep=([\t;|, :])"?\s*', lines[0].text)):  # for Excel
+    hint = lines and re.fullmatch(r'"?sep=([\t;|, :])"?\s*', lines[0].text)  # for Excel
+    if hint:
         separator = hint[1]
         lines = lines[1:]
     else:
@@ -512,13 +548,7 @@ def parse_table(
     if not sample:
         raise _no_rows(path)
     width = Counter(len(record.cells) for record in reversed(sample)).most_common(1)[0][0]
-    skip = _title_rows(sample, width)
-    # A title can be as wide as the table; then the last row of text is the header.
-    texts = next((k for k, row in enumerate(sample) if not all(map(_is_text, row.cells))), 0)
-    if texts > 1 and (
-        width == 1 or {*map(normalized, sample[texts - 1].cells)} & {*map(normalized, names)}
-    ):
-        skip = texts - 1
+    skip = _title_rows(path, sample, width, names)
     notices = _title_notices(sample[:skip])
     sample = sample[skip:]
 
@@ -540,6 +570,13 @@ def parse_table(
             header = row
     if skipped:
         notices.append(f"{len(skipped)} commented-out row(s) skipped, from line {skipped[0]}")
+
+    is_stated = hint or (header and ", " not in lines[max(skip - 1, 0)].text)  # as in a title
+    later_rows = lines[skip + 1 : SAMPLE_LINES]  # the first may be a title
+    if separator == "," and not is_stated and _may_have_decimal_commas(later_rows):
+        cause = "the commas may separate the cells, or mark decimals in cells between spaces"
+        remedy = "Use decimal points, or add column names, separated exactly as the cells are"
+        raise file_error(path, sample[0].line, cause, remedy)
 
     cells, starts = _cells(path, lines, separator, skip, width, max_rows, max_cells)
     return Table(path, tuple(header), cells, starts, tuple(notices), header_line)

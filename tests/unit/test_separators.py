@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from mpiddl.errors import ConfigurationError
 from mpiddl.inputs.tables import SEPARATORS, parse_table
 
 
@@ -50,3 +51,35 @@ def test_the_words_of_a_title_are_no_header(separator):
         parsed("My run\n" + f"conv 1{separator}5{separator}6\n" * 3)[1]
         == [["conv 1", "5", "6"]] * 3
     )
+
+
+@pytest.mark.parametrize("separator", ", ")
+def test_a_title_that_is_wider_than_the_rows_is_skipped(separator):
+    text = "Results of May 2020\nward dose\nnorth 1.5\nsouth 2.5\n".replace(" ", separator)
+    assert parsed(text) == (["ward", "dose"], [["north", "1.5"], ["south", "2.5"]])
+
+
+@pytest.mark.parametrize("top", ["Patients, May\nward,y", "Run 3, 2024\nward,y", "ward,y\n-,mg"])
+def test_two_lines_that_fit_as_the_header_are_refused_until_one_is_a_comment(top):
+    rows = "\nnorth,1\nsouth,2\n"
+    with pytest.raises(ConfigurationError, match="line 1.*line 2"):
+        parsed(top + rows)
+    mended = "\n".join(x if x == "ward,y" else f"# {x}" for x in top.split("\n"))
+    assert parsed(mended + rows) == (["ward", "y"], [["north", "1"], ["south", "2"]])
+
+
+@pytest.mark.parametrize(
+    ("top", "first"),
+    [("name ms", ["conv", "1,5"]), ("name,ms", ["conv 1", "5"]), ("sep=,", ["conv 1", "5"])],
+)
+def test_rows_that_spaces_and_commas_both_split_need_a_header(top, first):
+    rows = "conv 1,5\nconv 2,25\npool 3,5\n"
+    for title in "", "Times, May\n":
+        with pytest.raises(ConfigurationError, match="column names"):
+            parsed(title + rows)
+    assert parsed(f"{top}\n{rows}")[1][0] == first
+
+
+def test_a_title_with_a_comma_is_no_header_between_spaces():
+    with pytest.raises(ConfigurationError, match="surplus"):
+        parsed("Patients, May\n" + "b,fc 1,5\n" * 3)

@@ -107,7 +107,7 @@ def test_another_code_page_gives_its_numbers_but_not_its_names(read, encoding, n
         read(CSV, label="c")
 
 
-@pytest.mark.parametrize("form", ["{}\xa0000", "{} €"])
+@pytest.mark.parametrize("form", ["{}\xa0000", "{} €", "{},50\xa0€"])
 def test_numbers_with_a_byte_of_another_code_page_are_no_categories(read, form):
     rows = "".join(f"{form.format(k + 1)};{k};{k % 2}\n" for k in range(8))
     with pytest.raises(ConfigurationError, match="as UTF-8"):

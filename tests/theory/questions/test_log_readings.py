@@ -358,6 +358,13 @@ def test_the_batches_of_an_epoch_are_one_series(read):
     assert len(points(log)[0]) == 8
 
 
+def test_a_banner_does_not_set_the_first_batch_of_a_steep_curve_apart(read):
+    rows = [f"epoch {k // 4 + 1} loss {1 + 5 * 0.9**k:.4f}" for k in range(160)]
+    rows[39::40] = [f"{row}\nValidating..." for row in rows[39::40]]
+    log = read("\n".join(["Loaded 60000 training and 10000 test images", *rows]))
+    assert len(points(log)[0]) == 40
+
+
 def test_two_series_get_no_verdict_and_their_option_suits_the_baseline(command):
     text = printed("step {t} loss {y}\nstep {t} loss 7")
     assert command(text, PLAIN)[0] == command(text, PLAIN, "--restarts last")[0] == 2

@@ -95,7 +95,7 @@ class Points:
         if self.occurrences[rows].mean() > self.occurrences[others].mean():
             adjacent = np.append(curve[1:], np.nan)
         else:
-            adjacent = np.append(np.nan, curve[:-1])
+            adjacent = np.pad(curve, 1, "reflect", reflect_type="odd")[:-2]  # extrapolates
         values = self.curve(rows)
         nearest = np.clip(values, np.fmin(curve, adjacent), np.fmax(curve, adjacent))
         gaps = values - nearest
