@@ -362,7 +362,7 @@ def test_a_lost_byte_fails(some_runs, lost):
 
 
 def test_mpi_matches_the_simulator_only_if_every_run_does(some_runs):
-    equal = {key: replace(run, same=True) for key, run in some_runs.items()}
+    equal = {key: replace(run, identical=True) for key, run in some_runs.items()}
     verdict = BitwiseIdentical().judge(equal, BUDGET)
     assert verdict.decision is Decision.HOLDS
     assert verdict.measured == len(equal)
