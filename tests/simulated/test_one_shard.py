@@ -110,11 +110,14 @@ def test_other_runs_keep_their_shards(job, network, joined):
     assert not joined
 
 
-@pytest.mark.parametrize(("workers", "is_joined"), [(32, False), (33, True)])
-def test_a_users_code_keeps_the_shards_up_to_32_workers(workers, is_joined, joined):
-    job = job_of("bsp / ps", workers, rounds=2, compute_seconds=lambda worker, step: worker % 3)
-    assert not differences(job)
-    assert bool(joined) == is_joined
+@pytest.mark.parametrize("workers", [6, 33])
+def test_workers_that_share_a_generator_get_the_numbers_of_the_run_with_all_messages(workers):
+    def with_shared_generator(**options):
+        generator = np.random.default_rng(0)
+        job = job_of("bsp / ps", workers, rounds=3, compute_seconds=lambda *_: generator.random())
+        return outcome(job, **options)
+
+    assert with_shared_generator() == with_shared_generator(trace=[])
 
 
 def calls_per_step(variant, workers, **options):
