@@ -1,5 +1,8 @@
 """The steps of the all-reduces: one description gives the messages and the byte counts."""
 
+import gc
+import sys
+
 import numpy as np
 import pytest
 
@@ -60,3 +63,15 @@ def test_a_pattern_is_asked_once_for_each_rank_and_size_of_vector():
 
     Simulator(2).run(program)
     assert sorted(asked) == [(0, 5), (0, 7), (1, 5), (1, 7)]
+
+
+@pytest.mark.slow
+def test_the_plans_of_a_long_ring_are_not_all_kept():
+    size = 500  # all plans together have 3.5 million objects and 200 MB
+    comms = Simulator(size).communicators
+    gc.collect()
+    before = sys.getallocatedblocks()
+    for comm in comms:
+        next(ring.allreduce(comm, np.zeros(1000)))
+    gc.collect()
+    assert sys.getallocatedblocks() - before < 1_500_000

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 import mpiddl
+from mpiddl.caching import BoundedCache
 from mpiddl.compression import MessageKey, randk
 from mpiddl.compression.bernoulli import Bernoulli
 from mpiddl.compression.draws import device_draws
@@ -20,8 +21,7 @@ def test_a_message_has_one_draw(limit, draws_per_message, monkeypatch):
     keys = []
     draw = MessageKey.sender_rng
     monkeypatch.setattr(MessageKey, "sender_rng", lambda key: keys.append(key) or draw(key))
-    monkeypatch.setattr(randk, "CACHE_BYTES", limit)
-    monkeypatch.setattr(randk, "_MASKS", randk._MaskCache())
+    monkeypatch.setattr(randk, "_MASKS", BoundedCache(randk._read_only_mask, len, limit))
 
     problem = mpiddl.problem("iso", workers=4, d=40)
     mpiddl.simulate(mpiddl.Run("bsp / allreduce / ef+randk:0.1", problem, rounds=3))
@@ -40,16 +40,14 @@ def test_kept_masks_equal_those_that_are_drawn_again(monkeypatch):
         return found
 
     kept = masks()
-    monkeypatch.setattr(randk, "CACHE_BYTES", 0)
-    monkeypatch.setattr(randk, "_MASKS", randk._MaskCache())
+    monkeypatch.setattr(randk, "_MASKS", BoundedCache(randk._read_only_mask, len, max_bytes=0))
     assert kept == masks()
 
 
 def test_the_kept_masks_stay_within_their_limit():
-    cache = randk._MaskCache()
     for sequence in range(30):
-        cache.indices(RandK(0.5), 100_000, KEY.at(sequence))
-        assert 0 < sum(mask.nbytes for mask in cache._masks.values()) <= randk.CACHE_BYTES
+        RandK(0.5).sample_indices(np.zeros(100_000), KEY.at(sequence))
+        assert 0 < sum(mask.nbytes for mask in randk._MASKS.values()) <= randk.CACHE_BYTES
 
 
 def test_a_users_inner_compressor_need_not_be_hashable():
