@@ -217,7 +217,7 @@ def test_the_command_gives_the_rows_of_the_call(tmp_path):
     shards = [[*range(20)], [*range(20, 60)]]
     (tmp_path / "shards.json").write_text(json.dumps(shards))
     (tmp_path / "mine.py").write_text(
-        "from bench.commands.rule import survey\n"
+        "from mpiddl.rules import survey\n"
         "def _mine(worker, state, lr): survey.momentum(worker, state, lr)\n"
         "globals()['mine[b]'] = _mine\n"
     )

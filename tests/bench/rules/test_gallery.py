@@ -67,7 +67,7 @@ VARIANTS = {
     # parts are switched off here, and compared with SERVERS.
     "power_sgd": ("ef+powersgd:2 / sgd:0.2", {"beta": 0}, {"compressor": "powersgd:3"}),
     "one_bit_adam": (
-        "one_bit_adam:0.001,warmup=3,eps=0.001",
+        "bsp / one_bit_adam:0.001,warmup=3,eps=0.001",
         {"compressor": "identity", "warmup": 3},
         {"warmup": 4},
     ),

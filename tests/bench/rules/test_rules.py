@@ -70,7 +70,7 @@ def test_a_lesson_opens_with_its_rule_from_the_survey(lesson):
 FIRST = "state.first = g\ng = g + state.first"
 SPELLINGS = {
     "pass": [
-        "y = state.x; y -= g; y *= 2",
+        "y = state.x; y = y - g; y *= 2",
         "g = copy.deepcopy(g).copy() + np.zeros_like(g) + np.zeros(len(g))",
         "g = worker.sum(g) / worker.sum(1)",
         "g = worker.mix(g, np.full((5, 5), 0.2))",

@@ -383,7 +383,8 @@ def test_a_run_that_resumes_before_the_final_choice_makes_it_in_the_same_step():
 
 def test_a_run_that_resumes_on_a_sparse_rung_may_still_move_to_another():
     state = auto.AutoState(workers=2, rung="adaptive_loco_4")
-    state.load_state_dict({"rung": "adaptive_loco_4", "final": False, "workers": 2, "steps": 2})
+    saved = {"rung": "adaptive_loco_4", "final": False, "workers": 2, "steps": 2}
+    state.load_state_dict(saved | {"stepped down": False})
     assert state.local_steps
 
 

@@ -198,8 +198,8 @@ LATE_BUGS = {
     "gossip stops mixing": (
         "Gossip",
         "architecture/gossip_exchange.py",
-        "weights[source], decoded",
-        f"weights[source], decoded if clock < {LATE} else model",
+        "self.accumulate(weight, decoded)",
+        f"self.accumulate(weight, decoded if clock < {LATE} else model)",
     ),
     "partner stops averaging": (
         "AD-PSGD",
