@@ -123,7 +123,7 @@ def test_a_joint_selector_learns_like_top_k_of_as_many_entries_in_all(name):
 
 
 def test_the_sparse_code_changes_only_the_bytes():
-    loss, sent = loss_and_bytes("ecq_sgd:levels=1")
-    sparse_loss, sparse_sent = loss_and_bytes("ecq_sgd:levels=1,sparse=yes")
+    loss, sent = loss_and_bytes("ecq_sgd:levels=1,bucket=0")
+    sparse_loss, sparse_sent = loss_and_bytes("ecq_sgd:levels=1,bucket=0,sparse=yes")
     assert sparse_loss == loss
     assert sparse_sent < sent / 8
