@@ -135,10 +135,15 @@ def wrap(text, build):
 @pytest.mark.parametrize("name", REFUSED)
 def test_a_recipe_that_cannot_run_names_a_way_that_works(name):
     with pytest.raises(mpiddl.ConfigurationError, match="mpiddl.Trainer"):
-        wrap(name, PLAIN)
+        wrap(f"recipe:{name}", PLAIN)
     with mpiddl.Trainer(np.ones(8), f"recipe:{name}") as trainer:
         trainer.step(np.ones(8))
     assert (trainer.params < 1).all()
+
+
+def test_a_name_that_lacks_a_part_of_its_recipe_is_refused():
+    with pytest.raises(mpiddl.ConfigurationError, match="recipe:power_sgd"):
+        wrap("power-sgd", PLAIN)
 
 
 @pytest.mark.parametrize(
@@ -153,14 +158,12 @@ def test_a_recipe_that_cannot_run_names_a_way_that_works(name):
         ("slowmo:0.1", ADAM, "learning rate of 0.001 applies", MOMENTUM),
         ("signum:rate=0.001", MOMENTUM, "lr=1 and momentum=0.9", partial(MOMENTUM, lr=1)),
         ("lamb:0.02", ADAM, "lr=1 and momentum=0,", partial(PLAIN, lr=1)),
-        ("power-sgd", PLAIN, "recipe:power_sgd", None),
     ],
 )
 def test_what_does_not_fit_draws_one_warning_in_the_job(comm, text, unfit, message, fit):
     with warnings.catch_warnings(record=True, action="always") as caught:
         wrap(text, unfit)
-        if fit:
-            wrap(text, fit)
+        wrap(text, fit)
 
     own = [str(warning.message) for warning in caught if warning.filename == __file__]
     (only,) = sum(comm.allgather(own), [])
