@@ -75,8 +75,10 @@ def run_on_all_ranks(comm: Communicator, stage: Callable[[], Any]) -> Task[list[
     sizes = np.zeros(comm.size, np.int64)
     sizes[comm.rank] = text.size
     yield from allreduce(comm, sizes)
-    joined = np.zeros(sizes.sum(), np.uint8)
-    parts = np.split(joined, np.cumsum(sizes)[:-1])
+
+    # A power of two, since the all-reduce keeps a plan for each length that it has seen.
+    joined = np.zeros(2 ** int(sizes.sum()).bit_length(), np.uint8)
+    *parts, _padding = np.split(joined, np.cumsum(sizes))
     parts[comm.rank][...] = text
     yield from allreduce(comm, joined)
 
