@@ -130,6 +130,8 @@ def _channel(text: str) -> str:
 
 def _option(name: str, value: str) -> str:
     """Return the standard spelling of a built-in component's option that is not a number."""
+    if value.startswith('"'):  # a path, which stays as it is, or a channel with several options
+        return f'"{_channel(value[1:-1])}"' if name == "down" else value
     if name == "backward" or name == "graph" and is_path(value):
         return value
     if name == "graph":
