@@ -79,10 +79,10 @@ bench: $(READY)  ## train under MPI and check the loss curves against theory
 	mpirun -np $(or $(NP),32) python -m mpiddl.bench $(ARGS)
 
 verify-theory: $(READY)  ## re-derive every bound, run its trials, write theory-report.json
-	@python -m bench.verify_theory --ranks $(or $(NP),8) $(ARGS)
+	@python -m bench.verify.__main__ --ranks $(or $(NP),8) $(ARGS)
 
 mutants: $(READY)  ## seed bugs in the library and report which check catches each
-	python -m bench.mutants $(ARGS)
+	python -m tests.mutants $(ARGS)
 
 cells: $(READY)  ## compare every synchronization mode on every architecture
 	mpirun -np $(or $(NP),4) python -m mpiddl bench cells $(ARGS)
@@ -95,7 +95,7 @@ survey: $(READY)  ## predict the published speed of seven methods on up to 32 GP
 
 speed: $(READY)  ## check microbenchmarks against their limits
 	@code=0; for n in $(or $(NP),4 8 32); do mpirun -np $$n python -m mpiddl bench speed $(ARGS) || code=1; done; \
-	$(if $(NP)$(ARGS),,python -m bench.cluster --hosts 2 --ranks 2 -- links --only auto || test $$? = 77 || code=1;) \
+	$(if $(NP)$(ARGS),,python -m mpiddl_extras.measuring.cluster --hosts 2 --ranks 2 -- links --only auto || test $$? = 77 || code=1;) \
 	exit $$code
 
 peers: $(READY)  ## time and memory against PyTorch DDP; installs PyTorch, downloads distilgpt2
@@ -105,12 +105,12 @@ peers: $(READY)  ## time and memory against PyTorch DDP; installs PyTorch, downl
 	@code=0; for n in $(or $(NP),2 4); do mpirun -np $$n python -m mpiddl bench peers $(ARGS) || code=1; done; \
 	$(if $(NP)$(ARGS),,mpirun -np 2 python -m mpiddl bench peers --only gpt2 || code=1; \
 	    for part in 1gbit:target 1gbit:link 100mbit:diloco; do \
-	        python -m bench.cluster --hosts 2 --ranks 1 --bandwidth $${part%:*} -- peers --only $${part#*:} \
+	        python -m mpiddl_extras.measuring.cluster --hosts 2 --ranks 1 --bandwidth $${part%:*} -- peers --only $${part#*:} \
 	            || test $$? = 77 || code=1; done;) \
 	exit $$code
 
 cluster: $(READY)  ## run a bench command on an emulated cluster
-	@python -m bench.cluster --hosts $(HOSTS) --bandwidth $(BANDWIDTH) --ranks $(or $(NP),2) -- $(ARGS) \
+	@python -m mpiddl_extras.measuring.cluster --hosts $(HOSTS) --bandwidth $(BANDWIDTH) --ranks $(or $(NP),2) -- $(ARGS) \
 	    || test $$? = 77  # 77: skipped, with the reason printed
 
 test: $(READY)  ## the quick tests: serial, simulated, under MPI

@@ -16,7 +16,7 @@ from math import prod
 from typing import Any
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.validation import MAX_LAYERS, require_at_most
+from mpiddl.system.validation import MAX_LAYERS, require_at_most
 
 
 @dataclass(frozen=True)

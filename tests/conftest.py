@@ -124,7 +124,7 @@ def pytest_runtest_logfinish() -> None:
 def ample_budget() -> Iterator[None]:
     """Let every stage of a rule's analysis finish, however slow the processor is."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("bench.rules.budget.MIN_SECONDS", 3600)
+        patch.setattr("mpiddl_extras.rules.runs.budget.MIN_SECONDS", 3600)
         yield
 
 

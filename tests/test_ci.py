@@ -27,10 +27,10 @@ pytestmark = [
 
 def run_phase(root, installed, versions):
     """Run the phase in a mock project. Return its process, and the programs that it called."""
-    for folder in ".ci", "bin", "mpiddl/pytorch", "tests/mpi":
+    for folder in ".ci", "bin", "mpiddl_extras/pytorch", "tests/mpi":
         (root / folder).mkdir(parents=True)
     shutil.copy(ROOT / ".ci/run", root / ".ci")
-    (root / "mpiddl/pytorch/versions.py").write_text(versions, "utf-8")
+    (root / "mpiddl_extras/pytorch/versions.py").write_text(versions, "utf-8")
     for program in PROGRAMS:
         (root / "bin" / program).write_text(STAND_IN)
         (root / "bin" / program).chmod(0o755)
@@ -64,7 +64,7 @@ def test_an_older_pytorch_fails_before_any_test(installed, tmp_path):
 
 @pytest.mark.parametrize(("installed", "passes"), [("2.3.0", False), ("99.0.0", True)])
 def test_the_version_is_read_from_the_library(installed, passes, tmp_path):
-    versions = (ROOT / "mpiddl/pytorch/versions.py").read_text("utf-8")
+    versions = (ROOT / "mpiddl_extras/pytorch/versions.py").read_text("utf-8")
     done, _ = run_phase(tmp_path, installed, versions)
     assert (done.returncode == 0) == passes, done.stdout
 

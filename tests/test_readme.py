@@ -10,8 +10,8 @@ import pytest
 from bench.output.schema import NONCONVEX
 from tests.launcher import ROOT, launch, mpirun
 from tests.source_files import PACKAGES
-from theory.questions.summary.cells import order_of_cell
-from theory.questions.summary.formats import typeset_order
+from theory.rates.cells import order_of_cell
+from theory.rates.formats import typeset_order
 
 README = (ROOT / "README.md").read_text("utf-8")
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(mpirun() is None, reason="no mpirun")]

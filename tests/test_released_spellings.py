@@ -8,11 +8,11 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.commands.prove.command import main as prove
-from bench.commands.sweep import migrate as sweep_migrate
+from bench.compare.sweep import migrate as sweep_migrate
 from bench.output.migrate import upgrade
 from bench.output.schema import StoredRun
 from mpiddl.checkpoint.migrate import upgrade_variant
+from mpiddl_extras.rules.commands.prove.command import main as prove
 from tests.released.spellings.write import RECIPES, RESPELLED, STEPS, TARGET, train
 
 FOLDER = Path(__file__).parent / "released/spellings"
@@ -80,7 +80,7 @@ def test_a_sweeps_runs_get_the_spelling_of_what_they_ran():
 
 @pytest.mark.slow
 def test_a_rules_state_gets_it_everywhere_but_in_the_rules_own_values():
-    migrate = pytest.importorskip("mpiddl.pytorch.saving.migrate", exc_type=ImportError)
+    migrate = pytest.importorskip("mpiddl_extras.pytorch.saving.migrate", exc_type=ImportError)
 
     def saved(version, compressor):
         worker = {"state": ["list", ["gtopk:1"]], "memory": ["tuple", [["list", [compressor, 3]]]]}

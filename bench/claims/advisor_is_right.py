@@ -18,13 +18,18 @@ from bench.harness.jobs import Job, Outcomes
 from bench.harness.judge import Subject, Verdict, check_equal
 from bench.output.series import prediction_plot
 from bench.perfmodel.cluster import Cluster
-from bench.perfmodel.collectives import allreduce_costs
-from bench.perfmodel.methods import Method, Scenario, candidate_compressors
-from bench.perfmodel.ranking import MODEL_ERROR, best_per_family, rank_methods, recommend
 from bench.perfmodel.workload import Layer, Workload
 from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
 from mpiddl.stragglers import Constant
+from mpiddl_extras.planning.model.collectives import allreduce_costs
+from mpiddl_extras.planning.model.methods import Method, Scenario, candidate_compressors
+from mpiddl_extras.planning.model.ranking import (
+    MODEL_ERROR,
+    best_per_family,
+    rank_methods,
+    recommend,
+)
 
 REGIMES = (1, 5.0), (100, 2.0), (100, 0.2)  # link slowdown, compute / all-reduce time
 FAMILIES = 6  # method families run per regime

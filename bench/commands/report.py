@@ -9,7 +9,7 @@ def report(options: Options) -> None:
     with communicator() as comm:
         first = comm.rank == 0
     if first and options.out is not None:
-        from bench.html import write_report
         from bench.output.console import open_console
+        from bench.report import write_report
 
         open_console().print(f"written: {write_report(options.out)}", markup=False, soft_wrap=True)

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from bench.harness.schedules.table import ScheduleRecord, overlap_gains
+from bench.harness.timelines.table import ScheduleRecord, overlap_gains
 from bench.output import fastest, rates
 from bench.output.numbers import count
 from bench.output.schema import BoundRecord, ExponentRecord, LawRecord, SpeedupRecord, by_method

@@ -43,8 +43,8 @@ from mpiddl.event_log import ReplayOrder, replay_order_of
 from mpiddl.job import Result
 from mpiddl.runtime.record import Curve
 from mpiddl.system.malloc import release_free_memory
+from mpiddl.system.validation import ConvergenceWarning
 from mpiddl.train import Run, rank_program
-from mpiddl.validation import ConvergenceWarning
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator

@@ -8,8 +8,8 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-from mpiddl.inputs import tables
-from mpiddl.inputs.errors import file_error, quoted
+from mpiddl.system.inputs import tables
+from mpiddl.system.inputs.errors import file_error, quoted
 
 HEADER = re.compile(r"(\s*%[^\n]*\n)*+\s*@relation\b", re.IGNORECASE)
 BLANK = re.compile(r"[\s,]*+(%|$)")

@@ -11,8 +11,8 @@ import numpy as np
 from bench.inputs.arff import ArffTable
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.errors import UNDECODED, file_error, quoted, quoted_list
-from mpiddl.inputs.tables import Table, is_missing, is_numeric, normalized
+from mpiddl.system.inputs.errors import UNDECODED, file_error, quoted, quoted_list
+from mpiddl.system.inputs.tables import Table, is_missing, is_numeric, normalized
 
 MISSING_MODES = ("drop", "fill")
 MAX_CATEGORIES = 20  # distinct texts, above which a column with few repeats is not categorical

@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs import tables
-from mpiddl.inputs.errors import check_size, escaped, file_error, quoted
-from mpiddl.inputs.fields import TIME_UNITS, field_key, match_fields, parse_json
-from mpiddl.inputs.loading import notify
-from mpiddl.validation import MAX_LAYERS
+from mpiddl.system.inputs import tables
+from mpiddl.system.inputs.errors import check_size, escaped, file_error, quoted
+from mpiddl.system.inputs.fields import TIME_UNITS, field_key, match_fields, parse_json
+from mpiddl.system.inputs.loading import notify
+from mpiddl.system.validation import MAX_LAYERS
 
 MAX_BYTES = 50_000_000
 MAX_CELLS = 50 * MAX_LAYERS

@@ -7,7 +7,7 @@ checked against the power that they should attain.
 from typing import NamedTuple
 
 from bench.output.schema import CONVEX, LEADING, NONCONVEX, STRONGLY_CONVEX
-from theory.questions.summary.methods import TABLE_OF_RATES
+from theory.rates.methods import TABLE_OF_RATES
 
 
 class BetterPower(NamedTuple):

@@ -8,7 +8,7 @@ from rich.text import Text
 from bench.output.numbers import format_plain
 from bench.output.schema import SpeedupRecord, by_method
 from bench.output.tables import plain_table
-from mpiddl.inputs.errors import escaped
+from mpiddl.system.inputs.errors import escaped
 from theory.common.tables import table_lines
 
 ROUND_TOLERANCE = 0.1  # relative; the formulas ignore contention for a port

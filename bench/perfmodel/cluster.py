@@ -45,9 +45,9 @@ from typing import Any, NamedTuple, Protocol
 from bench.perfmodel.speeds import BITS_PER_BYTE, SPEED, bits_per_second
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.errors import check_size, escaped
 from mpiddl.registry import fold_name, unknown_message
-from mpiddl.validation import MAX_WORKERS, require_at_most
+from mpiddl.system.inputs.errors import check_size, escaped
+from mpiddl.system.validation import MAX_WORKERS, require_at_most
 
 
 class Fabric(Protocol):
@@ -317,8 +317,8 @@ def read(path: Path) -> Cluster:
     """Read a cluster from the TOML file `path`."""
     import tomllib  # needed on one rank only
 
-    from mpiddl.inputs.fields import with_valid_escapes
-    from mpiddl.inputs.tables import read_text
+    from mpiddl.system.inputs.fields import with_valid_escapes
+    from mpiddl.system.inputs.tables import read_text
 
     text = with_valid_escapes(read_text(path, MAX_FILE_BYTES))
     check_size(path, text.count("."), 2_000, "dots")  # tomllib is quadratic in a dotted key

@@ -12,15 +12,15 @@ from matplotlib.lines import Line2D
 from matplotlib.ticker import EngFormatter
 
 import mpiddl
-from bench.api import analyse_rule
 from bench.harness.families import FAMILIES, method_and_variant
-from bench.html import bounds_picture, rates_picture
-from bench.html.curves import X_AXES, MeanCurve, mean_curves
-from bench.html.results import read
-from bench.html.slides import light_colour
 from bench.output.schema import BoundRecord
+from bench.report import bounds_picture, rates_picture
+from bench.report.curves import X_AXES, MeanCurve, mean_curves
+from bench.report.results import read
+from bench.report.slides import light_colour
 from mpiddl.arrays import Array
 from mpiddl.rules.survey import local_sgd
+from mpiddl_extras.rules.api import analyse_rule
 
 PROBLEM = "breast_cancer"
 IMAGES = Path(__file__).parents[1] / "images"

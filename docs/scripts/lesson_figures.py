@@ -26,24 +26,24 @@ from matplotlib.ticker import LogLocator
 from seeded_bug import seeded_bug
 
 import mpiddl
-from bench.api import analyse_rule, compare_curves
-from bench.commands.prove.verification import OPTIONS
-from bench.commands.survey.fit import INFINIBAND, MODELS
-from bench.commands.survey.methods import METHODS
-from bench.commands.survey.table import calibration_table
 from bench.commands.trace import simulate_curve
 from bench.perfmodel.models import workload
 from bench.predictions import tables
-from bench.predictions.comparison import CurveComparison
-from bench.rules.prove import prove_rule, question_of
-from bench.rules.result import RuleAnalysis
-from bench.rules.setting import task_of
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Span
 from mpiddl.rules import survey
+from mpiddl_extras.planning.survey.fit import INFINIBAND, MODELS
+from mpiddl_extras.planning.survey.methods import METHODS
+from mpiddl_extras.planning.survey.table import calibration_table
+from mpiddl_extras.rules.api import analyse_rule, compare_curves
+from mpiddl_extras.rules.commands.prove.verification import OPTIONS
+from mpiddl_extras.rules.prover.result import RuleProof
+from mpiddl_extras.rules.prover.trials import Trial, squared_distances
+from mpiddl_extras.rules.runs.curves import CurveComparison
+from mpiddl_extras.rules.runs.prove import prove_rule, question_of
+from mpiddl_extras.rules.runs.result import RuleAnalysis
+from mpiddl_extras.rules.runs.setting import task_of
 from theory.curves.draws import Draws
-from theory.rules.prover.result import RuleProof
-from theory.rules.prover.trials import Trial, squared_distances
 
 SLOW_LINK = "2e-5,1e-4"  # a model of 31 entries then takes far longer to send than to compute
 DIFFERENCE_STEP = 1e-6  # of the finite differences that give the Hessians

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import numpy as np
 
-from bench.rules.figure import as_bytes
-from bench.rules.ranking import RuleComparison
 from mpiddl.system.saving import atomic_write, save_text
+from mpiddl_extras.rules.runs.figure import as_bytes
+from mpiddl_extras.rules.runs.ranking import RuleComparison
 
 DOCS = Path(__file__).parents[1]
 

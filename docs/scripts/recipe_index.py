@@ -7,7 +7,7 @@ from pathlib import Path
 
 import mpiddl
 from mpiddl.recipes import recipes
-from mpiddl.spelling import OPTIMIZER, split
+from mpiddl.variant.spelling import OPTIMIZER, split
 
 PACKAGE = Path(mpiddl.__file__).parent
 PAGE = PACKAGE / "recipes/README.md"

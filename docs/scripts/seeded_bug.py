@@ -7,10 +7,10 @@ from figures import BAND_OPACITY, BAND_WIDTH, COLOURS, PROBLEM
 from matplotlib.figure import Figure
 
 import mpiddl
-from bench.api import compare_curves
 from bench.predictions import tables
 from mpiddl.arrays import Array
 from mpiddl.problems import Problem
+from mpiddl_extras.rules.api import compare_curves
 
 WORKERS = 4
 QUADRATIC_STEPS = 60

@@ -9,9 +9,9 @@ from time import perf_counter
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from bench.cluster.hosts import build, limit_bandwidth
-from bench.cluster.launch import mpirun_command
-from bench.cluster.namespaces import run_in_namespaces
+from mpiddl_extras.measuring.cluster.hosts import build, limit_bandwidth
+from mpiddl_extras.measuring.cluster.launch import mpirun_command
+from mpiddl_extras.measuring.cluster.namespaces import run_in_namespaces
 
 IMAGES = Path(__file__).parents[1] / "images"
 BANDWIDTH = {"timeline": "1gbit"}
@@ -34,7 +34,7 @@ class StepTimes(NamedTuple):
 def timed_step(loop: Any) -> StepTimes:
     """Take one step of `loop`."""
     from mpiddl.architecture.means import CollectiveRunner
-    from mpiddl.pytorch.gradients.reducer import Reducer
+    from mpiddl_extras.pytorch.gradients.reducer import Reducer
 
     step = StepTimes([], [])
     began = perf_counter()
@@ -70,10 +70,10 @@ def timeline(comm: Any) -> Any:
     """Return the picture of rank 0's median step under each schedule; collective."""
     from matplotlib.figure import Figure
 
-    from bench.commands.peers.loops import Loop, mpiddl_strategy
-    from bench.commands.peers.slow_link import BSP, WARM_UP, workload
     from bench.perfmodel.machine import barrier
     from mpiddl.system.malloc import retain_all_freed_memory
+    from mpiddl_extras.measuring.peers.loops import Loop, mpiddl_strategy
+    from mpiddl_extras.measuring.peers.slow_link import BSP, WARM_UP, workload
 
     retain_all_freed_memory()
     steps: dict[str, list[StepTimes]] = {schedule: [] for schedule in SCHEDULES}

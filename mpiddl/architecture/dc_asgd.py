@@ -31,7 +31,7 @@ from mpiddl.optim import Optimizers
 from mpiddl.optim.weight_decay import apply_fraction
 from mpiddl.registry import is_number
 from mpiddl.synchronization import Synchronization
-from mpiddl.validation import check_interval
+from mpiddl.system.validation import check_interval
 
 
 @architectures.register("dc_asgd")

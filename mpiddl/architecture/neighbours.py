@@ -15,7 +15,7 @@ from mpiddl.architecture.weights import digest
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Implicit
 from mpiddl.synchronization import Synchronization
-from mpiddl.validation import check_interval
+from mpiddl.system.validation import check_interval
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ from mpiddl.architecture.weights import (
 )
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Registry
-from mpiddl.validation import MAX_GRAPH_RANKS, require_at_most
+from mpiddl.system.validation import MAX_GRAPH_RANKS, require_at_most
 
 __all__ = [
     "WEIGHTS",

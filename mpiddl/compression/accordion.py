@@ -31,7 +31,7 @@ from mpiddl.compression.direct import UpdateAwareState
 from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_parameter
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
-from mpiddl.validation import check_flag
+from mpiddl.system.validation import check_flag
 
 # indices into `delegates`
 HIGH_COMPRESSION = 0

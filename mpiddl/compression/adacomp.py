@@ -25,7 +25,7 @@ from mpiddl.compression import ChannelState, Contractive, MessageKey, compressor
 from mpiddl.compression.coding import padded_rows
 from mpiddl.compression.direct import CompressorState, UpdateAwareState
 from mpiddl.compression.sparse import VariableSparsifier
-from mpiddl.validation import check_flag, check_integer
+from mpiddl.system.validation import check_flag, check_integer
 
 
 def _select(v: Array, update: Array, size: int) -> Array:

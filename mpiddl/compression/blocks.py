@@ -2,7 +2,7 @@
 
 A receiver adds a decoded vector to a mean, and a sender subtracts it from a residual. If each block
 is used as soon as it is decoded, the vector is never stored and never passes through main memory.
-A device array is a single block (mpiddl/arrays.py).
+A device array is a single block (mpiddl/arrays/__init__.py).
 """
 
 from mpiddl.arrays import Array, block_slices_of, ceil_div, namespace

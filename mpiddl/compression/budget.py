@@ -24,7 +24,7 @@ from mpiddl.compression import Compressor, Contractive, MessageKey, compressors
 from mpiddl.compression.base import IF_INNER_KEEPS_ZEROS
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.wrappers import AdaptiveWrapper, require_number, scale_parameter
-from mpiddl.validation import check_interval
+from mpiddl.system.validation import check_interval
 
 MAX_CANDIDATES = 16  # up to 2^15 times the initial parameter
 

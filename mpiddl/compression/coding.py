@@ -35,10 +35,10 @@ from mpiddl.arrays import (
     max_abs,
     namespace,
 )
+from mpiddl.arrays.kernels import fused
 from mpiddl.compression.base import BlockDecoder
 from mpiddl.compression.blocks import decode_all, per_entry
 from mpiddl.compression.draws import CounterGenerator
-from mpiddl.kernels import fused
 
 MAX_PAIRED_BITS = 4  # two such numbers fit a byte; NumPy joins them faster than it fills columns
 

@@ -24,7 +24,7 @@ from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.coding import index_nbytes, pack, read_indices, unpack, write_indices
 from mpiddl.compression.qsgd import QSGD
 from mpiddl.compression.sparse import COUNT_BYTES, append_count, read_count
-from mpiddl.validation import check_flag
+from mpiddl.system.validation import check_flag
 
 MAX_SUFFIX_BITS = 16  # maximum number of bits after the leading 1
 ZERO_LEVEL = 1  # the number n of the level 0

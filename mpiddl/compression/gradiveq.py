@@ -22,7 +22,7 @@ from mpiddl.compression import ChannelState, MessageKey, compressors
 from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.factors import SufficientFactors
 from mpiddl.compression.low_rank import LowRankFactors
-from mpiddl.validation import check_integer
+from mpiddl.system.validation import check_integer
 
 
 @compressors.register("gradiveq")

@@ -20,13 +20,13 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, block_slices_of, ceil_div, namespace
+from mpiddl.arrays.kernels import fused
 from mpiddl.compression import BaseCompressor, Contractive, MessageKey, compressors
 from mpiddl.compression.base import BlockDecoder
 from mpiddl.compression.blocks import DecodesByBlocks
 from mpiddl.compression.coding import padded_rows
 from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
-from mpiddl.kernels import fused
 
 MAX_LEVEL = 255
 MAX_BLOCK = 2**16

@@ -20,7 +20,7 @@ from mpiddl.arrays import Array
 from mpiddl.compression import BaseChannel, ChannelState, MessageKey, channel_types
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.error_feedback import ErrorFeedbackState
-from mpiddl.validation import check_interval
+from mpiddl.system.validation import check_interval
 
 
 @channel_types.register("lp")

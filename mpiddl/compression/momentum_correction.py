@@ -31,7 +31,7 @@ from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
-from mpiddl.validation import check_interval
+from mpiddl.system.validation import check_interval
 
 
 @channel_types.register("mc")

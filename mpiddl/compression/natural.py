@@ -19,13 +19,13 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, block_slices_of, ceil_div, namespace
+from mpiddl.arrays.kernels import fused
 from mpiddl.compression import BaseCompressor, MessageKey, Unbiased, compressors
 from mpiddl.compression.base import BlockDecoder
 from mpiddl.compression.blocks import DecodesByBlocks
 from mpiddl.compression.coding import pack, round_to_powers, unpack_block
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.wire import WireFormat
-from mpiddl.kernels import fused
 
 
 @compressors.register("natural")

@@ -24,6 +24,7 @@ from typing import Any, ClassVar
 import numpy as np
 
 from mpiddl.arrays import Array, ceil_div, l2_norms, namespace
+from mpiddl.arrays.kernels import fused
 from mpiddl.compression import MessageKey, Unbiased, compressors
 from mpiddl.compression.base import BlockDecoder
 from mpiddl.compression.blocks import DecodesByBlocks, per_entry
@@ -38,7 +39,6 @@ from mpiddl.compression.draws import generator_for
 from mpiddl.compression.levels import LevelQuantizer
 from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
-from mpiddl.kernels import fused
 
 
 @compressors.register("qsgd")

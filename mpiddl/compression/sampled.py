@@ -20,7 +20,7 @@ from mpiddl.arrays import Array, namespace
 from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import Sparsifier, VariableSparsifier, indices_above, topk_indices
-from mpiddl.validation import check_interval
+from mpiddl.system.validation import check_interval
 
 
 @compressors.register("sampled")

@@ -33,7 +33,7 @@ from mpiddl.compression.draws import generator_for
 from mpiddl.compression.sparse import nan_unless_finite
 from mpiddl.compression.wire import WireFormat
 from mpiddl.errors import ConfigurationError
-from mpiddl.validation import check_integer
+from mpiddl.system.validation import check_integer
 
 
 class SharedScaleState(CompressorState):

@@ -24,7 +24,7 @@ from mpiddl.arrays import Array, ceil_div, max_abs, namespace
 from mpiddl.compression import BaseCompressor, Contractive, MessageKey, compressors
 from mpiddl.compression.coding import TRITS_PER_BYTE, read_trits, write_trits
 from mpiddl.compression.wire import WireFormat
-from mpiddl.validation import check_interval
+from mpiddl.system.validation import check_interval
 
 ZERO_GROUP = 121  # the byte of five zeros
 MAX_RUN = 14  # longest run that one byte encodes

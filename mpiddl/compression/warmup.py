@@ -24,7 +24,7 @@ from mpiddl.compression.topk import TopK
 from mpiddl.compression.wrappers import StagedWrapper, require_number, scale_parameter
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
-from mpiddl.validation import check_integer
+from mpiddl.system.validation import check_integer
 
 
 @compressors.register("warmup")

@@ -18,7 +18,7 @@ from math import sqrt
 from typing import Any
 
 from mpiddl.arrays import Array, blockwise, namespace, scratch_block
-from mpiddl.kernels import fused, specialized
+from mpiddl.arrays.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.options import MIN_POSITIVE, BaseOptimizerConfig
 from mpiddl.optim.weight_decay import WeightDecayConfig

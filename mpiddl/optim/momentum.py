@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from mpiddl.arrays import Array, blockwise, multiply_add, namespace, scratch_block
+from mpiddl.arrays.kernels import fused
 from mpiddl.errors import ConfigurationError
-from mpiddl.kernels import fused
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.weight_decay import WeightDecayConfig
 

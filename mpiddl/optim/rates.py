@@ -30,7 +30,7 @@ from typing import Any, Protocol
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import ComponentSpec, Registry, is_number
-from mpiddl.validation import check_integer, check_interval
+from mpiddl.system.validation import check_integer, check_interval
 
 
 class Factor(Protocol):

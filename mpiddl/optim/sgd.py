@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mpiddl.arrays import BLOCK_ENTRIES, Array, block_slices_of, namespace
-from mpiddl.kernels import fused, specialized
+from mpiddl.arrays.kernels import fused, specialized
 from mpiddl.optim import Optimizer, optimizers
 from mpiddl.optim.weight_decay import WeightDecayConfig
 

@@ -26,7 +26,7 @@ from mpiddl.arrays import Array
 from mpiddl.devices import device_of
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
-from mpiddl.validation import MAX_WORKERS, require_at_most
+from mpiddl.system.validation import MAX_WORKERS, require_at_most
 
 IGNORE_OVERFLOW = np.errstate(over="ignore", invalid="ignore")  # training reports divergence
 

@@ -31,7 +31,7 @@ from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event, problems
 from mpiddl.problems.base import IGNORE_OVERFLOW, require_integer, require_number
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
 from mpiddl.problems.synthetic import SyntheticProblem
-from mpiddl.validation import MAX_WORKERS, require_at_most
+from mpiddl.system.validation import MAX_WORKERS, require_at_most
 
 
 class NoiseBatch(NamedTuple):

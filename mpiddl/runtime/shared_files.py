@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from mpiddl.architecture.topology import is_path
-from mpiddl.inputs.loading import Reader, read_on_rank_0
+from mpiddl.system.inputs.loading import Reader, read_on_rank_0
 
 
 def shared_files(comm: Any, *variants: Any) -> AbstractContextManager[None]:
@@ -22,10 +22,10 @@ def _files(variant: Any) -> Iterator[tuple[Reader[Any], str]]:
 
     graph = getattr(variant.architecture, "graph", None)
     if graph is not None and is_path(str(graph)):
-        from mpiddl.inputs.graphs import read_graph
+        from mpiddl.system.inputs.graphs import read_graph
 
         yield read_graph, str(graph)
     if isinstance(variant.schedule, TimedSchedule) and isinstance(variant.schedule.backward, str):
-        from mpiddl.inputs.times import read_times
+        from mpiddl.system.inputs.times import read_times
 
         yield read_times, variant.schedule.backward

@@ -23,7 +23,7 @@ from mpiddl.registry import ComponentSpec
 from mpiddl.schedule import schedules
 from mpiddl.schedule.partitioned import split_evenly
 from mpiddl.schedule.sizes import in_bytes
-from mpiddl.validation import MAX_BUCKETS, require_at_most
+from mpiddl.system.validation import MAX_BUCKETS, require_at_most
 
 
 @schedules.register("fused")

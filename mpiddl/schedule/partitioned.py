@@ -8,7 +8,7 @@ Paper   split each layer into chunks of at most `size`; send the ready chunk of 
 Cost    one exchange per chunk and round. Chunks in flight cannot be preempted, so a small credit
         lets early layers start sooner, while a large one hides latency
 Differs from the paper: P3 has a credit of one chunk. The chunks of a layer have equal sizes. See
-mpiddl/priority.py for the scheduler.
+mpiddl/schedule/priority.py for the scheduler.
 """
 
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ from mpiddl.layout import Bucket, BucketPlan, Layout
 from mpiddl.registry import ComponentSpec
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import in_bytes
-from mpiddl.validation import MAX_BUCKETS, require_at_most
+from mpiddl.system.validation import MAX_BUCKETS, require_at_most
 
 EXAMPLE = "partitioned:4MB,credit=16MB"
 

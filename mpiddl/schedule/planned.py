@@ -26,7 +26,7 @@ from mpiddl.schedule import schedules
 from mpiddl.schedule.merged import Merged
 from mpiddl.schedule.partitioned import Partitioned
 from mpiddl.schedule.timed import TimedSchedule
-from mpiddl.validation import MAX_BUCKETS
+from mpiddl.system.validation import MAX_BUCKETS
 
 CREDIT_CHUNKS = 4  # chunks in flight
 MAX_HALVINGS = 7  # candidate chunk sizes range from the largest layer down to 1/128 of it

@@ -21,7 +21,7 @@ class TimedSchedule(ComponentSpec):
     """A schedule parameterized by backward and communication times.
 
     `backward` is the duration of the backward pass in seconds, split equally among the layers; or a
-    file with the seconds of each layer, one per line in forward order; see `mpiddl.inputs.times`.
+    file with the seconds of each layer, one per line in forward order; see `mpiddl.system.inputs.times`.
     `alpha` and `beta` are the seconds per exchange and per byte of the vector. For a ring of n
     ranks, these are 2 (n-1) latencies and 2 (n-1)/n divided by the bandwidth.
     """
@@ -46,8 +46,8 @@ class TimedSchedule(ComponentSpec):
         count = len(layout.names)
         if not isinstance(self.backward, str):
             return np.full(count, self.backward / count)
-        from mpiddl.inputs.loading import load  # most runs read no file
-        from mpiddl.inputs.times import read_times, seconds_by_layer
+        from mpiddl.system.inputs.loading import load  # most runs read no file
+        from mpiddl.system.inputs.times import read_times, seconds_by_layer
 
         return seconds_by_layer(load(read_times, self.backward), tuple(layout.names)).copy()
 

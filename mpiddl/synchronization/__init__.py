@@ -23,7 +23,7 @@ mpi4py program, and `Update` the code that changes the model here.
 from typing import Any, Protocol
 
 from mpiddl.registry import ComponentSpec, Registry
-from mpiddl.validation import check_integer
+from mpiddl.system.validation import check_integer
 
 __all__ = ["FixedPeriod", "Synchronization", "require_steps", "rounds_in", "synchronizations"]
 

@@ -22,7 +22,7 @@ Update  mpiddl/replica.py::BucketState.pull waits for the round that this file r
 from dataclasses import dataclass, field
 
 from mpiddl.synchronization import FixedPeriod, require_steps, synchronizations
-from mpiddl.validation import check_integer
+from mpiddl.system.validation import check_integer
 
 
 @synchronizations.register("ssp")

@@ -8,12 +8,12 @@ from dataclasses import replace
 import pytest
 
 from bench.cli import parse
-from bench.commands.advise.command import scenario_of
 from bench.harness.variants import NAMED_VARIANTS, VariantSpec, parse_spec
 from bench.options import Options
 from bench.perfmodel.cluster import bundled_clusters, read
-from bench.perfmodel.methods import methods
 from mpiddl.recipes import recipes
+from mpiddl_extras.planning.advise.command import scenario_of
+from mpiddl_extras.planning.model.methods import methods
 
 
 @pytest.mark.slow

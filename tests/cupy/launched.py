@@ -18,9 +18,9 @@ import torch.distributed as dist
 from torch import nn
 
 from mpiddl.compression.draws import device_draws
-from mpiddl.launch.auto import TIMED_STEPS
 from mpiddl.pytorch import DistributedOptimizer
 from mpiddl.runtime.replicas import CHECK_INTERVAL
+from mpiddl_extras.launch.auto import TIMED_STEPS
 from tests.cupy.emulator import pytorch
 from tests.cupy.mock_runtime import counts, events
 from tests.cupy.sessions import HOUR, Clock

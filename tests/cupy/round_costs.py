@@ -20,8 +20,8 @@ from mpiddl.architecture import messages
 from mpiddl.comm.guard import guard
 from mpiddl.optim import sgd
 from mpiddl.pytorch import DistributedOptimizer
-from mpiddl.pytorch.algorithm import Algorithm
 from mpiddl.recipes.ladder import RUNGS, SPARSE
+from mpiddl_extras.pytorch.algorithm import Algorithm
 from tests.cupy.emulator import kernels, pytorch, streams
 from tests.cupy.mock_runtime import counted, counts
 

@@ -15,8 +15,8 @@ from unittest.mock import patch
 from tests.cupy import emulator, mock_runtime
 report = lambda: f"GPU {mock_runtime._gpu()} ran {mock_runtime.counts['launch']} kernels\\n"
 atexit.register(lambda: sys.stderr.write(report()))
-patch("bench.commands.run.command.measure_laws").start()
-patch("bench.commands.run.bounds.command.check_bounds").start()
+patch("bench.run.command.measure_laws").start()
+patch("mpiddl_extras.rules.commands.bounds.command.check_bounds").start()
 runpy.run_module("mpiddl.bench", run_name="__main__")
 """
 

@@ -8,9 +8,9 @@ import cupy
 import numpy as np
 import pytest
 
-from mpiddl import kernels
+from mpiddl.arrays import kernels
+from mpiddl.arrays.kernels import KERNEL_NAMES, KernelSource
 from mpiddl.devices import Cuda, cuda
-from mpiddl.kernels import KERNEL_NAMES, KernelSource
 from tests import device_checks as checks
 from tests.cupy import emulator, mock_runtime
 from tests.device_cases import NUMPY_ONLY

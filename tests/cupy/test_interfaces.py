@@ -100,7 +100,7 @@ def test_tensors_are_viewed_without_a_copy_on_pytorchs_stream(monkeypatch):
         device=lambda device: nullcontext(entered.append(device.index)),
     )
     monkeypatch.setitem(sys.modules, "torch", torch)
-    tensors = runpy.run_path(str(ROOT / "mpiddl/pytorch/tensors.py"))
+    tensors = runpy.run_path(str(ROOT / "mpiddl_extras/pytorch/tensors.py"))
     with tensors["on_stream"](CudaTensor.device), counted():
         tensor = CudaTensor(cupy.empty(3))
         array = tensors["as_array"](tensor)

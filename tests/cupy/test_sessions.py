@@ -18,7 +18,7 @@ from tests.launcher import launch
 
 STAGED = {"MPIDDL_CUDA_AWARE": "0"}
 COLLECTIVES = """
-from mpiddl.launch.staging import StagingNotice
+from mpiddl_extras.launch.staging import StagingNotice
 notice = StagingNotice()
 for nbytes in (4, 500_000_000, 600_000_000):
     notice.for_collective("allreduce", nbytes)
@@ -91,7 +91,7 @@ def test_the_check_for_finite_values_allocates_no_vector_with_cub():
 
 @needs_pytorch
 def test_the_search_for_spikes_allocates_only_a_block_with_cub(monkeypatch):
-    from mpiddl.pytorch.gradients import spikes
+    from mpiddl_extras.pytorch.gradients import spikes
 
     monkeypatch.setattr(spikes, "DEVICE_BLOCK", 10**4)
     detector = spikes.SpikeDetector(protects_memory=True)

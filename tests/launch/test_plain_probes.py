@@ -33,7 +33,7 @@ assert heartbeats.statuses == {1 - world.rank: 1 - world.rank}
 heartbeats.close()
 """
 LAUNCH = """
-from mpiddl.launch.waits import Waits
+from mpiddl_extras.launch.waits import Waits
 waits = Waits(world)
 received = {}
 owner = waits.register(world)

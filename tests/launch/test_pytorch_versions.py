@@ -11,7 +11,7 @@ from tests.launcher import ROOT, launch, mpirun
 from tests.sampling import sweep
 
 torch = pytest.importorskip("torch")
-versions = pytest.importorskip("mpiddl.pytorch.versions")
+versions = pytest.importorskip("mpiddl_extras.pytorch.versions")
 
 COMMAND = f"pip install 'torch=={versions.NEWEST_TESTED}.*'"
 FUTURE = """

@@ -5,8 +5,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench.mutants.catalogue import MUTANTS
 from tests.launcher import launch, mpirun
+from tests.mutants.catalogue import MUTANTS
 
 pytestmark = [
     pytest.mark.slow,
@@ -16,7 +16,7 @@ ONE_ROW_AND_THE_RATES = """
 import sys
 from mpiddl.bench import main
 from bench import options
-from bench.commands.run import command
+from bench.run import command
 from bench.predictions import tables
 
 default_specs = tables.default_specs
@@ -65,7 +65,7 @@ def test_a_dropped_residual_in_the_library_fails_its_row_and_the_run(tmp_path):
 WHO_BUILDS_THEOREMS = """
 import sys
 from mpiddl.bench import main
-from bench.commands.run.rates import command
+from bench.rates import command
 
 command.QUICK_METHODS = ("Local SGD",)
 code = main(sys.argv[1:])
@@ -87,9 +87,9 @@ def test_one_rank_builds_the_theorems_and_a_small_job_simulates_all_rows(tmp_pat
 
 LOSES_A_MESSAGE = """
 import sys
-from bench.commands.run.rates.command import plan_row
-from bench.commands.run.rates.methods import METHODS
-from bench.commands.run.rates.training import train_under_mpi
+from bench.rates.command import plan_row
+from bench.rates.methods import METHODS
+from bench.rates.training import train_under_mpi
 from bench.harness import interleaving
 from bench.harness.root import communicator
 from mpi4py import MPI

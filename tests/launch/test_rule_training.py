@@ -11,7 +11,7 @@ SCRIPT = """
 import torch
 from mpi4py import MPI
 from mpiddl.pytorch import RuleOptimizer
-from mpiddl.rules.runtime import session
+from mpiddl_extras.rules.runtime import session
 
 session.ERROR_WAIT = 0.1
 model = torch.nn.Linear(2, 1)

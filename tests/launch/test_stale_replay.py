@@ -12,10 +12,10 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.rules.setting import Setting
 from mpiddl.rules import dc_asgd, stale_sgd
-from mpiddl.rules.runtime.execution import UserRule, run_directly
-from mpiddl.rules.runtime.staleness import repeated_delays
+from mpiddl_extras.rules.runs.setting import Setting
+from mpiddl_extras.rules.runtime.execution import UserRule, run_directly
+from mpiddl_extras.rules.runtime.staleness import repeated_delays
 from tests.launcher import launch
 
 pytestmark = pytest.mark.slow

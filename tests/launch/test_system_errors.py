@@ -31,9 +31,9 @@ sys.exit(bench.__main__.main(["rule"]))
     ("words", "module"),
     [
         ("theory list", "theory.__main__"),
-        ("theory prove", "bench.commands.prove.command"),
+        ("theory prove", "mpiddl_extras.rules.commands.prove.command"),
         ("bench list", "mpiddl.bench"),
-        ("launch train.py", "mpiddl.launch.command"),
+        ("launch train.py", "mpiddl_extras.launch.command"),
     ],
 )
 @pytest.mark.parametrize(

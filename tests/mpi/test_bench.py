@@ -8,8 +8,6 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bench.commands.links.hosts import find_placement
-from bench.commands.verify.decentralized import UncheckedGossip
 from bench.harness.jobs import Job, validate_jobs
 from bench.harness.network import resolve_network
 from bench.harness.root import exclusive_folder, from_root, require_folder, require_writable
@@ -19,12 +17,14 @@ from bench.output.console import Progress
 from bench.output.ownership import PANELS
 from bench.perfmodel.cluster import named_network
 from bench.perfmodel.machine import REPETITIONS, SIZES, message_seconds
+from bench.verify.decentralized import UncheckedGossip
 from mpiddl.architecture.gossip import Gossip
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
+from mpiddl_extras.measuring.links.hosts import find_placement
 
 pytestmark = pytest.mark.mpi
 VARIANT = "bsp / allreduce / ef+topk:0.3 / whole / sgd:0.1>sgd:1"

@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bench.commands.cells import CELLS
+from bench.compare.cells import CELLS
 from mpiddl.event_log import replay_order_of
 from mpiddl.problems import problem
 from mpiddl.train import Run, run, simulate

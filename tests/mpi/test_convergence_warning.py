@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl.validation import ConvergenceWarning
+from mpiddl.system.validation import ConvergenceWarning
 
 pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.enough(3)]
 WITHOUT_GAMMA = "bsp / gossip:ring / diff+topk:0.01"
@@ -20,7 +20,7 @@ def test_only_rank_0_warns(comm):
     assert categories.count(ConvergenceWarning) == (comm.rank == 0)
 
 
-@pytest.mark.filterwarnings("error::mpiddl.validation.ConvergenceWarning")
+@pytest.mark.filterwarnings("error::mpiddl.system.validation.ConvergenceWarning")
 def test_as_an_error_it_is_raised_on_all_ranks(comm):
     with pytest.raises((ConvergenceWarning, mpiddl.ConfigurationError), match="gamma="):
         mpiddl.Trainer(np.ones(1000), RISKY)

@@ -7,17 +7,25 @@ from itertools import count
 import numpy as np
 import pytest
 
-from bench.commands.links import CHECKS, advised, allreduce, command, compression, counters, overlap
-from bench.commands.links.command import RUNNERS
-from bench.commands.links.hosts import Placement
-from bench.commands.speed.collectives import AllreduceCase
-from bench.harness.schedules import measuring
-from bench.harness.schedules.methods import Setting
 from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
 from bench.perfmodel.machine import MachineCosts, median_timing
 from bench.perfmodel.workload import Layer, Workload
+from bench.schedules import measuring
+from bench.schedules.methods import Setting
 from mpiddl.comm.simulated import Network
 from mpiddl.layout import Layout
+from mpiddl_extras.measuring.links import (
+    CHECKS,
+    advised,
+    allreduce,
+    command,
+    compression,
+    counters,
+    overlap,
+)
+from mpiddl_extras.measuring.links.command import RUNNERS
+from mpiddl_extras.measuring.links.hosts import Placement
+from mpiddl_extras.measuring.speed.collectives import AllreduceCase
 
 pytestmark = pytest.mark.mpi
 FAST = MachineCosts(median_timing([1e-5]), median_timing([1e-8]), median_timing([1e-10]), 1 << 20)
@@ -39,7 +47,7 @@ def test_all_measurements_are_returned_on_rank_0(comm, monkeypatch):
         monkeypatch.setattr(module, "PHASE_SECONDS", 1e-3)
     monkeypatch.setattr(advised, "REPETITIONS", 1)
     small = Workload("small", 1, 1e-3, [Layer(name, (100, 100), 1.0) for name in "abc"])
-    monkeypatch.setattr("bench.harness.schedules.methods.workload", lambda _: small)
+    monkeypatch.setattr("bench.schedules.methods.workload", lambda _: small)
     monkeypatch.setattr(advised, "GRADIENT_SECONDS", (1e-3,))
     monkeypatch.setattr(advised, "ALTERNATIVES", 1)
     monkeypatch.setattr(compression, "COMPRESSORS", ("sign",))

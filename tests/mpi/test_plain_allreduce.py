@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from bench.commands.links.hosts import Placement
-from bench.commands.links.plain import plain_allreduce
+from mpiddl_extras.measuring.links.hosts import Placement
+from mpiddl_extras.measuring.links.plain import plain_allreduce
 
 pytestmark = pytest.mark.mpi
 

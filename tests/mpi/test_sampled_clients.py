@@ -9,9 +9,9 @@ import pytest
 import mpiddl
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.rules.gallery import scaffold_sampled
-from mpiddl.rules.runtime.execution import Processes, UserRule, run_directly
-from mpiddl.rules.runtime.names import Graphs
-from mpiddl.rules.runtime.worker import Workload
+from mpiddl_extras.rules.runtime.execution import Processes, UserRule, run_directly
+from mpiddl_extras.rules.runtime.names import Graphs
+from mpiddl_extras.rules.runtime.worker import Workload
 
 pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.enough(3)]
 

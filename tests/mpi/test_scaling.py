@@ -5,14 +5,14 @@ import json
 import pytest
 
 from bench.cli import parse
-from bench.commands.links.command import links
-from bench.commands.links.scaling import command, resources
-from bench.commands.links.scaling.plan import describe, make_plan
-from bench.harness.schedules.methods import METHODS, MODELS
-from bench.harness.schedules.scale_model import TimedQuadratic
 from bench.perfmodel.machine import MachineCosts, Timing, median_timing
 from bench.perfmodel.workload import Layer, Workload
+from bench.schedules.methods import METHODS, MODELS
+from bench.schedules.scale_model import TimedQuadratic
 from mpiddl.errors import ConfigurationError
+from mpiddl_extras.measuring.links.command import links
+from mpiddl_extras.measuring.links.scaling import command, resources
+from mpiddl_extras.measuring.links.scaling.plan import describe, make_plan
 
 pytestmark = pytest.mark.mpi
 FAST = MachineCosts(median_timing([1e-5]), median_timing([1e-8]), median_timing([1e-10]), 1 << 20)
@@ -24,8 +24,8 @@ def path(comm, tmp_path, monkeypatch):
     """The JSON file of a run that measures nothing but its steps."""
     if comm.size > 3:
         pytest.skip("three ranks cover this test")
-    monkeypatch.setattr("bench.harness.schedules.methods.workload", lambda _: TINY)
-    monkeypatch.setattr("bench.html.pictures.can_draw", lambda: False)
+    monkeypatch.setattr("bench.schedules.methods.workload", lambda _: TINY)
+    monkeypatch.setattr("bench.report.pictures.can_draw", lambda: False)
     monkeypatch.setattr(resources, "measure_machine", lambda _: FAST)
     monkeypatch.setattr(resources, "SPIN_SECONDS", 0.02)
     return tmp_path / "scaling.json"
@@ -79,8 +79,8 @@ def test_servers_on_a_host_of_their_own(comm, path, monkeypatch, hosts, workers)
 
 def test_a_wrong_model_on_the_last_rank_fails(comm, path, monkeypatch, capsys):
     monkeypatch.setattr(command, "methods_on", lambda _: METHODS[:1])
-    monkeypatch.setattr("bench.commands.links.scaling.cells.METHODS", METHODS[:1])
-    monkeypatch.setattr("bench.commands.links.scaling.cells.HEADERS", ("a", "b", "c"))
+    monkeypatch.setattr("mpiddl_extras.measuring.links.scaling.cells.METHODS", METHODS[:1])
+    monkeypatch.setattr("mpiddl_extras.measuring.links.scaling.cells.HEADERS", ("a", "b", "c"))
     if comm.rank == comm.size - 1:
         monkeypatch.setattr(TimedQuadratic, "is_sgd_model", lambda *_: False)
     if comm.rank:

@@ -14,7 +14,7 @@ from bench.harness.sources import shared_sources
 from bench.inputs import sharing
 from bench.inputs.dataset import LOSSES, Dataset
 from bench.inputs.memory import hosts_of
-from bench.predictions import law_runs
+from bench.laws import runs as law_runs
 from bench.predictions.adapters import objective_of
 from mpiddl.comm import mpi
 from tests.bench.tables import table_of

@@ -12,8 +12,8 @@ from bench.harness.variants import NAMED_VARIANTS
 from mpiddl import ConfigurationError, Run, Variant, problem, simulate
 from mpiddl.compression import compressors
 from mpiddl.compression.topk import TopK
-from mpiddl.convergence import _typical_error, warn_if_unlikely_to_learn
-from mpiddl.validation import ConvergenceWarning
+from mpiddl.system.validation import ConvergenceWarning
+from mpiddl.variant.convergence import _typical_error, warn_if_unlikely_to_learn
 
 
 def warning_of(text, entries, workers=4, rounds=200):

@@ -14,9 +14,9 @@ from mpiddl.comm.simulated import SimulatedCommunicator, Simulator
 from mpiddl.errors import CheckpointError, ConfigurationError, Diverged
 from mpiddl.problems import problem
 from mpiddl.recipes import recipes
-from mpiddl.rules.runtime.names import Graphs
 from mpiddl.train import rank_program
 from mpiddl.variant import Variant
+from mpiddl_extras.rules.runtime.names import Graphs
 from tests.channel_specs import every_compressor, texts
 from tests.sampling import FULL
 from tests.simulated.bare_core import LAYOUT, START, train

@@ -22,7 +22,7 @@ from tests.simulated.bare_core import LAYOUT, START, open_core, train
 from tests.simulated.interrupted_runs import Killed, checkpointed, job_of
 
 pytestmark = pytest.mark.filterwarnings(
-    "ignore::mpiddl.TrafficWarning", "ignore::mpiddl.validation.ConvergenceWarning"
+    "ignore::mpiddl.TrafficWarning", "ignore::mpiddl.system.validation.ConvergenceWarning"
 )
 TARGETS = np.random.default_rng(0).normal(size=(24, 12, LAYOUT.size))  # by step and rank
 ROUNDING = 1e-10

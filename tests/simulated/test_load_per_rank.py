@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from mpiddl.comm.simulated import Simulator
-from mpiddl.rules.runtime.messages import Envelope, weighted_sum
+from mpiddl_extras.rules.runtime.messages import Envelope, weighted_sum
 
 
 @pytest.mark.parametrize("senders", [[5], [3, 4], range(1, 30)])
@@ -27,7 +27,7 @@ def test_a_sum_of_some_workers_is_in_rank_order_and_none_receives_all(senders):
 @pytest.mark.parametrize("ranks", [2, 3, 13, 32])
 def test_bitmaps_are_intersected_in_few_messages(ranks, density):
     pytest.importorskip("torch")
-    from mpiddl.pytorch.unchanged import intersect_bitmaps
+    from mpiddl_extras.pytorch.unchanged import intersect_bitmaps
 
     bits = np.random.default_rng(0).random((ranks, 4001)) < density
 

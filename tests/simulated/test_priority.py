@@ -4,11 +4,11 @@ import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl import priority
 from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.simulated import SimulatedCommunicator, Simulator
 from mpiddl.core import Core
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED
+from mpiddl.schedule import priority
 
 PRIORITY = "partitioned:256B,credit=1024B"
 LINKS = {  # on which the bytes take about as long as a gradient

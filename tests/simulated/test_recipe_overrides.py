@@ -6,11 +6,11 @@ import warnings
 import pytest
 
 from mpiddl import ConfigurationError, Network, Run, Variant, problem, simulate, stragglers
-from mpiddl.convergence import warn_if_unlikely_to_learn
 from mpiddl.names import parse_variant
 from mpiddl.recipes import recipes
 from mpiddl.recipes.overrides import RecipeRegistry
 from mpiddl.registry import split_arguments
+from mpiddl.variant.convergence import warn_if_unlikely_to_learn
 
 
 @pytest.mark.parametrize(

@@ -70,7 +70,7 @@ def final_error(variant, steps=STEPS):
     return max(problem.loss(result.x) for result in results)
 
 
-@pytest.mark.filterwarnings("error::mpiddl.validation.ConvergenceWarning")
+@pytest.mark.filterwarnings("error::mpiddl.system.validation.ConvergenceWarning")
 @pytest.mark.parametrize("name", [*recipes, "dore:block=256"])
 def test_a_recipe_converges(name):
     text = f"{name}:{SMALLER_RATES[name]}" if name in SMALLER_RATES else name

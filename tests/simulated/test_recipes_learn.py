@@ -26,7 +26,7 @@ MIN_ACCURACY = 0.85  # on sorted shards; the digits are so easy that averaging o
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.filterwarnings("error::mpiddl.validation.ConvergenceWarning"),
+    pytest.mark.filterwarnings("error::mpiddl.system.validation.ConvergenceWarning"),
 ]
 
 

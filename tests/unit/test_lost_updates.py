@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 
 from mpiddl import ConfigurationError, rules
-from mpiddl.rules.runtime.execution import UserRule, run_directly
-from mpiddl.rules.runtime.names import SHIPPED, Graphs, function_of
-from mpiddl.rules.runtime.worker import Workload
+from mpiddl_extras.rules.runtime.execution import UserRule, run_directly
+from mpiddl_extras.rules.runtime.names import SHIPPED, Graphs, function_of
+from mpiddl_extras.rules.runtime.worker import Workload
 from tests.bench.rules.rule_files import rule_files
 
 

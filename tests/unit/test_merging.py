@@ -9,11 +9,11 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from bench.commands.survey.methods import mg_wfbp_plan
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.schedule import schedules
 from mpiddl.schedule.merged import merge
+from mpiddl_extras.planning.survey.methods import mg_wfbp_plan
 
 
 def finish_time(case, groups):

@@ -7,10 +7,10 @@ import pytest
 
 import mpiddl
 from bench.harness.variants import parse_spec
-from bench.rules.candidates import names_shipped_rule
 from mpiddl.names import EntryPoint, resolve
 from mpiddl.recipes import recipes
 from mpiddl.recipes.ladder import RUNGS
+from mpiddl_extras.rules.runs.candidates import names_shipped_rule
 
 pytestmark = pytest.mark.filterwarnings("error")
 LIBRARY, PYTORCH, BENCH = EntryPoint

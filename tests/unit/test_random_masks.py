@@ -6,12 +6,12 @@ import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl.caching import BoundedCache
 from mpiddl.compression import MessageKey, randk
 from mpiddl.compression.bernoulli import Bernoulli
 from mpiddl.compression.draws import device_draws
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.randk import RandK
+from mpiddl.system.caching import BoundedCache
 
 KEY = MessageKey(seed=3, sender=1, bucket=0)
 

@@ -5,10 +5,10 @@ from itertools import islice
 import numpy as np
 import pytest
 
-from mpiddl.rules.runtime.execution import Processes, UserRule, run_directly
-from mpiddl.rules.runtime.names import Graphs
-from mpiddl.rules.runtime.traffic import Meter
-from mpiddl.rules.runtime.worker import Workload
+from mpiddl_extras.rules.runtime.execution import Processes, UserRule, run_directly
+from mpiddl_extras.rules.runtime.names import Graphs
+from mpiddl_extras.rules.runtime.traffic import Meter
+from mpiddl_extras.rules.runtime.worker import Workload
 
 SHAPES = (100, 99), (100,)  # more entries than a header samples
 SIZE = 10_000
@@ -55,7 +55,7 @@ def test_vectors_that_differ_only_outside_the_sample_are_summed(difference):
 
 
 def test_a_worker_remembers_only_the_messages_that_its_rule_keeps(monkeypatch):
-    monkeypatch.setattr("mpiddl.rules.runtime.worker.MAX_UNSENT_BYTES", 0)
+    monkeypatch.setattr("mpiddl_extras.rules.runtime.worker.MAX_UNSENT_BYTES", 0)
 
     def late(worker, state, lr):
         if worker.round == 0:

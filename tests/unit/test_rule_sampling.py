@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl.rules.runtime.execution import UserRule, run_directly
-from mpiddl.rules.runtime.names import SHIPPED, Graphs
-from mpiddl.rules.runtime.recording import NotTraceable
-from mpiddl.rules.runtime.worker import Workload
+from mpiddl_extras.rules.runtime.execution import UserRule, run_directly
+from mpiddl_extras.rules.runtime.names import SHIPPED, Graphs
+from mpiddl_extras.rules.runtime.recording import NotTraceable
+from mpiddl_extras.rules.runtime.worker import Workload
 
 WORKERS = 6
 ROUNDS = 4

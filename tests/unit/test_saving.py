@@ -148,13 +148,13 @@ WRITE_DIRECTLY = {  # and why they may
     "mpiddl/runtime/log_file.py": "appends rows",
     "mpiddl/runtime/snapshots.py": "appends models",
     "mpiddl/comm/memory.py": "shared memory",
-    "bench/cluster/hosts.py": "the emulated hosts' own /run",
-    "bench/harness/schedules/measuring.py": "a temporary file of layer times",
-    "bench/commands/peers/memory.py": "/proc",
-    "bench/commands/peers/peaks_script.py": "/proc, and a temporary folder",
-    "bench/mutants/launch.py": "a temporary folder",
-    "bench/mutants/mutant.py": "a new copy of the source",
-    "bench/mutants/worker.py": "a temporary folder",
+    "mpiddl_extras/measuring/cluster/hosts.py": "the emulated hosts' own /run",
+    "bench/schedules/measuring.py": "a temporary file of layer times",
+    "mpiddl_extras/measuring/peers/memory.py": "/proc",
+    "mpiddl_extras/measuring/peers/peaks_script.py": "/proc, and a temporary folder",
+    "tests/mutants/launch.py": "a temporary folder",
+    "tests/mutants/mutant.py": "a new copy of the source",
+    "tests/mutants/worker.py": "a temporary folder",
 }
 TAKE_A_FILE = re.compile(r".*\.(savefig|tofile|to_csv)|(np|numpy)\.save\w*|torch\.save")
 

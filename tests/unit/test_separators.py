@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.tables import SEPARATORS, parse_table
+from mpiddl.system.inputs.tables import SEPARATORS, parse_table
 
 
 def parsed(text):

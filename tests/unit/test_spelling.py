@@ -17,9 +17,9 @@ from mpiddl.optim import InnerOuterPair, Optimizers, optimizers
 from mpiddl.recipes import recipes
 from mpiddl.registry import ComponentSpec, Registry
 from mpiddl.schedule import schedules
-from mpiddl.spelling import normalized_parts
 from mpiddl.synchronization import synchronizations
 from mpiddl.variant import Variant
+from mpiddl.variant.spelling import normalized_parts
 
 parse = Variant.parse
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs import tables
+from mpiddl.system.inputs import tables
 
 
 def table_of(cells):

@@ -6,9 +6,9 @@ import numpy as np
 import pytest
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.times import read_times
 from mpiddl.layout import Layout
 from mpiddl.schedule.merged import Merged
+from mpiddl.system.inputs.times import read_times
 
 LAYOUT = Layout(("a", "b", "c"), ((1,),) * 3)
 SECONDS = [0.001, 0.25, 0.003]

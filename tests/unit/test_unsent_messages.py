@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from mpiddl.compression import MessageKey
-from mpiddl.rules.runtime.unsent import Message, UnsentMessages, factor_of
+from mpiddl_extras.rules.runtime.unsent import Message, UnsentMessages, factor_of
 
 LIMIT = 12
 

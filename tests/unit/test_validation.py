@@ -5,7 +5,7 @@ from math import inf, nan
 import pytest
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.validation import check_integer, check_interval
+from mpiddl.system.validation import check_integer, check_interval
 
 
 @pytest.mark.parametrize(

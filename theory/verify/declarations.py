@@ -14,7 +14,8 @@ from typing import NamedTuple
 import numpy as np
 import sympy as sp
 
-from theory.catalogue import THEOREMS, push_sum
+from theory.catalogue import THEOREMS
+from theory.catalogue.others import push_sum
 from theory.common.choices import PUSH_SUM
 from theory.common.positivity import Domain
 from theory.common.statistics import t_quantile

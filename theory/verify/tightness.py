@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from theory.catalogue import THEOREMS
-from theory.catalogue.gd import worst_case_trial
+from theory.catalogue.others.gd import worst_case_trial
 from theory.common.choices import INDEPENDENT, ISOTROPIC
 from theory.common.evaluation import CompiledExpression
 from theory.communication.mixing import lam, mixing_matrix

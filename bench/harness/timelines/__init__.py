@@ -1,7 +1,7 @@
 """Timelines of computation and communication under every schedule, simulated and measured.
 
 model.py defines the runs, bars.py records their events and converts them to bars, and
-`bench.html.timelines` draws them.
+`bench.report.timelines` draws them.
 """
 
 from __future__ import annotations

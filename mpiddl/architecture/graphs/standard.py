@@ -17,7 +17,7 @@ import numpy as np
 from mpiddl.architecture.topology import Matrix, equal_weights, metropolis, topologies
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import ComponentSpec
-from mpiddl.validation import check_integer
+from mpiddl.system.validation import check_integer
 
 
 @topologies.register("ring")

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bench.commands.edges import COLUMNS, LENGTH, classify_error
+from bench.compare.edges import COLUMNS, LENGTH, classify_error
 from mpiddl.compression import compressors
 from mpiddl.compression.qsgd import QSGD
 

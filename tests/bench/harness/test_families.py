@@ -7,9 +7,9 @@ import pytest
 
 from bench.harness.families import DESCRIPTIONS, FAMILIES, LAW_DESCRIPTIONS, family_of
 from bench.harness.variants import NAMED_VARIANTS
-from bench.html.pictures import MIN_PLOTS_TO_SHARE, Axes, PlotLine, panel, with_renderer
 from bench.output.numbers import compact
 from bench.predictions.tables import default_specs
+from bench.report.pictures import MIN_PLOTS_TO_SHARE, Axes, PlotLine, panel, with_renderer
 from theory.curves.laws import LAWS
 
 

@@ -11,9 +11,9 @@ import pytest
 from bench.harness.timelines import simulated_timeline
 from bench.harness.timelines.bars import STEPS, Timeline
 from bench.harness.timelines.model import schedule_runs
-from bench.html.timelines import section
 from bench.output.schema import build
 from bench.perfmodel.cluster import NETWORKS
+from bench.report.timelines import section
 from mpiddl.schedule import schedules
 
 NETWORK = NETWORKS["10gbe"].network

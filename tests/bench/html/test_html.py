@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from bench.html import write_report
-from bench.html.checks import _details
-from bench.html.tables import all_figures, variants
 from bench.output.schema import RowRecord
+from bench.report import write_report
+from bench.report.checks import _details
+from bench.report.tables import all_figures, variants
 from mpiddl.errors import ConfigurationError
 from tests.bench.html import html_sample
 from tests.launcher import HANG, ROOT
@@ -415,7 +415,7 @@ def test_a_mismatch_opens_the_details_of_a_row_without_a_verdict(values, is_open
 
 @pytest.mark.parametrize("evidence", ["theory", "reference"])
 def test_the_method_of_prediction_follows_the_results_if_it_was_used(folder, monkeypatch, evidence):
-    monkeypatch.setattr("bench.html.page.can_draw", lambda: False)
+    monkeypatch.setattr("bench.report.page.can_draw", lambda: False)
     change(folder, "table.json", lambda rows: [row | {"evidence": evidence} for row in rows])
     opening, _, rest = written(folder).partition('class="summary"')
     assert "docs/" not in opening

@@ -7,10 +7,10 @@ import pytest
 
 from bench.inputs import datasets
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.graphs import read_graph
-from mpiddl.inputs.times import read_times
-from theory.questions.constants import InputError
-from theory.questions.logs.reader import read_log
+from mpiddl.system.inputs.graphs import read_graph
+from mpiddl.system.inputs.times import read_times
+from mpiddl_extras.logs.constants import InputError
+from mpiddl_extras.logs.reading.reader import read_log
 
 VECTOR = np.array([4.0, 2.0, 2.0])
 MATRIX = np.eye(3)

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from bench import cli
-from bench.commands.run.curves.command import read_sources
+from bench.curves.command import read_sources
 from bench.inputs import datasets
 from mpiddl.errors import ConfigurationError
 
@@ -162,7 +162,7 @@ def test_the_command_line_leaves_out_columns(tmp_path):
 )
 def test_gml_nodes_are_their_ids_unless_the_labels_are_ranks(tmp_path, labels, edges):
     pytest.importorskip("networkx")
-    from mpiddl.inputs.graphs import read_graph
+    from mpiddl.system.inputs.graphs import read_graph
 
     nodes = "".join(f'node [ id {i} label "{label}" ]\n' for i, label in enumerate(labels))
     text = f"graph [\n{nodes}edge [ source 0 target 1 ]\nedge [ source 1 target 2 ]\n]"

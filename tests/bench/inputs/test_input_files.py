@@ -7,14 +7,14 @@ import json
 import pandas as pd
 import pytest
 
-from bench.commands.survey.results import read_measurements
-from bench.commands.survey.table import Throughput
 from bench.perfmodel import cluster
 from bench.perfmodel.models import workload
 from bench.perfmodel.workload import Layer
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.schedule.merged import Merged
+from mpiddl_extras.planning.survey.results import read_measurements
+from mpiddl_extras.planning.survey.table import Throughput
 
 LAYERS = "name,shape,flop\nstem,64x3x7,2360279.5\nhead,10x512,1024000\n"
 EXPECTED = Layer("stem", (64, 3, 7), 2360279.5, 2360279.5), Layer("head", (10, 512), 1024e3, 1024e3)

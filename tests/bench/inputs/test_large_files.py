@@ -12,10 +12,10 @@ import pytest
 from bench.inputs import datasets, layers
 from bench.perfmodel import cluster
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.frames import dense_arrays
-from mpiddl.inputs.graphs import read_graph
-from mpiddl.inputs.tables import parse_table
-from mpiddl.inputs.times import read_times
+from mpiddl.system.inputs.frames import dense_arrays
+from mpiddl.system.inputs.graphs import read_graph
+from mpiddl.system.inputs.tables import parse_table
+from mpiddl.system.inputs.times import read_times
 from tests.launcher import environment
 
 LONG = "z" * 10_000
@@ -100,7 +100,7 @@ import resource
 from pathlib import Path
 from bench.inputs import datasets
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.graphs import read_graph
+from mpiddl.system.inputs.graphs import read_graph
 resource.setrlimit(resource.RLIMIT_CPU, (60, 60))  # quadratic time would be many minutes
 values = [f"v{k}" for k in range(100_000)]
 header = "@relation r\\n@attribute x real\\n@attribute kind {%s}\\n@attribute y {0,1}\\n@data\\n"

@@ -5,7 +5,7 @@ import re
 import numpy as np
 import pytest
 
-from bench.commands.run.curves.command import read_sources
+from bench.curves.command import read_sources
 from bench.inputs.dataset import Dataset
 from bench.inputs.memory import Host, MemoryDemand, check_memory
 from bench.options import Options

@@ -19,8 +19,8 @@ import pytest
 from bench.inputs import datasets, layers
 from mpiddl.architecture.topology import matrices_of
 from mpiddl.errors import ConfigurationError
-from mpiddl.inputs.graphs import read_graph
-from mpiddl.inputs.times import read_times
+from mpiddl.system.inputs.graphs import read_graph
+from mpiddl.system.inputs.times import read_times
 from mpiddl.variant import Variant
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")

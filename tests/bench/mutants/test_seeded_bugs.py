@@ -1,4 +1,4 @@
-"""The catalogue of `bench.mutants` is complete and current, and only failed checks are catches."""
+"""The catalogue of `tests.mutants` is complete and current, and only failed checks are catches."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ import pytest
 
 from bench.cli import parse
 from bench.harness.variants import full_specs
-from bench.mutants import launch
-from bench.mutants.__main__ import main
-from bench.mutants.catalogue import MUTANTS
-from bench.mutants.commands import QUICK_RUN
-from bench.mutants.results import Observation, Result, passed, read, summary
 from bench.predictions.tables import default_specs
 from mpiddl.architecture import architectures
 from mpiddl.compression import channel_types
 from mpiddl.errors import ConfigurationError
 from mpiddl.synchronization import synchronizations
 from tests.launcher import HANG, environment, mpirun
+from tests.mutants import launch
+from tests.mutants.__main__ import main
+from tests.mutants.catalogue import MUTANTS
+from tests.mutants.commands import QUICK_RUN
+from tests.mutants.results import Observation, Result, passed, read, summary
 from theory.catalogue import THEOREMS
 
 BY_NAME = {mutant.name: mutant for mutant in MUTANTS}

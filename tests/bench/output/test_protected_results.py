@@ -38,7 +38,7 @@ def accepts(command, folder):
     first_step = {"run": "resolve_network", "advise": "_cluster", "verify": "_read"}
     with pytest.MonkeyPatch.context() as patch, single_process():
         patch.setattr(module, first_step.get(options.command, "print_header"), start)
-        patch.setattr("bench.commands.run.variant_rates.command.print_header", start)
+        patch.setattr("bench.rates.of_variants.command.print_header", start)
         try:
             getattr(module, function)(options)
         except Started:

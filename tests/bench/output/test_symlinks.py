@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from bench.cli import parse
-from bench.commands.sweep import command
+from bench.compare.sweep import command
 from bench.harness.root import single_process
 from bench.inputs.dataset import Dataset
 from mpiddl.errors import ConfigurationError
@@ -36,7 +36,7 @@ def test_results_among_links(tmp_path):
 
 def test_a_sweep_among_links(tmp_path, monkeypatch):
     figure = pytest.importorskip("matplotlib.figure").Figure
-    monkeypatch.setattr("bench.commands.sweep.plots._figure", lambda *_: figure((1, 1)))
+    monkeypatch.setattr("bench.compare.sweep.plots._figure", lambda *_: figure((1, 1)))
 
     def sweep(folder, grid):
         small = "--workers 2 --sharding iid --epochs 0.1 --seeds 1 --problem digits_mlp"

@@ -8,16 +8,16 @@ from unittest.mock import patch
 
 import numpy as np
 
-from bench.harness.schedules.scale_model import TimedQuadratic, scale_model
 from bench.perfmodel.cluster import Cluster
-from bench.perfmodel.methods import Scenario, candidate_compressors
 from bench.perfmodel.models import MODELS, workload
 from bench.perfmodel.workload import Layer
+from bench.schedules.scale_model import TimedQuadratic, scale_model
 from mpiddl.comm.fabric import ZERO_COST_NETWORK, Fabric
 from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.stragglers import parse
 from mpiddl.train import Run, rank_program
 from mpiddl.variant import Variant
+from mpiddl_extras.planning.model.methods import Scenario, candidate_compressors
 
 LAYERS = 24  # at most, to keep the simulations short
 ENTRIES = 200_000  # enough that the headers of compressed messages do not matter

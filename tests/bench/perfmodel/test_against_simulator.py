@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from bench.perfmodel import methods as cost_model
 from bench.perfmodel.cluster import Cluster
-from bench.perfmodel.collectives import AffineCost
-from bench.perfmodel.methods import ROUGH_ERROR, methods
-from bench.perfmodel.rungs import rank_rungs
 from mpiddl.comm.simulated import Network
+from mpiddl_extras.planning.model import methods as cost_model
+from mpiddl_extras.planning.model.collectives import AffineCost
+from mpiddl_extras.planning.model.methods import ROUGH_ERROR, methods
+from mpiddl_extras.planning.model.rungs import rank_rungs
 from tests.bench.perfmodel.simulated_steps import random_setting, simulated_seconds
 from tests.sampling import sweep
 

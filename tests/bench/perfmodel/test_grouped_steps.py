@@ -5,15 +5,15 @@ from dataclasses import replace
 
 import pytest
 
-from bench.commands.advise.answer import launch_variant
-from bench.perfmodel import collectives, half_sum
 from bench.perfmodel.cluster import BUSES, Bus
-from bench.perfmodel.methods import ROUGH_ERROR, methods
-from bench.perfmodel.ranking import Goal, rank_methods
-from bench.perfmodel.rungs import rank_rungs
 from mpiddl.comm.placement import group_by_host
 from mpiddl.comm.simulated import SimulatedCommunicator
 from mpiddl.recipes import ladder
+from mpiddl_extras.planning.advise.answer import launch_variant
+from mpiddl_extras.planning.model import collectives, half_sum
+from mpiddl_extras.planning.model.methods import ROUGH_ERROR, methods
+from mpiddl_extras.planning.model.ranking import Goal, rank_methods
+from mpiddl_extras.planning.model.rungs import rank_rungs
 from tests.bench.perfmodel.simulated_steps import random_setting, simulated_seconds
 from tests.sampling import sweep
 

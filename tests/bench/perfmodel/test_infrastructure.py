@@ -7,8 +7,6 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bench.commands.survey.table import CALIBRATION
-from bench.commands.survey.table import read as calibration
 from bench.perfmodel.cluster import (
     BUS_LATENCY,
     BUSES,
@@ -20,13 +18,15 @@ from bench.perfmodel.cluster import (
     named_network,
     read,
 )
-from bench.perfmodel.collectives import allgather_cost, allreduce_costs, server_cost
 from bench.perfmodel.models import workload
 from bench.perfmodel.step import SerialTransfers, predict_step
 from mpiddl.comm.collectives import allgathers, parse_allreduce
 from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
+from mpiddl_extras.planning.model.collectives import allgather_cost, allreduce_costs, server_cost
+from mpiddl_extras.planning.survey.table import CALIBRATION
+from mpiddl_extras.planning.survey.table import read as calibration
 from theory.communication.cost import parameter_server
 
 NET = Network(2e-5, 8e-10, 1e-10)

@@ -6,12 +6,12 @@ import textwrap
 import pytest
 
 import mpiddl
-from bench.commands.run.rates.methods import METHODS
-from bench.commands.run.rates.recursions import check_library
 from bench.harness.jobs import Job, Outcome
 from bench.harness.runner import simulate_job
 from bench.predictions.checks import Status, reasons
 from bench.predictions.reference import check_asynchrony, check_run
+from bench.rates.methods import METHODS
+from bench.rates.recursions import check_library
 from mpiddl.architecture import pairwise
 from mpiddl.architecture.eager import RoundStarter
 from mpiddl.architecture.graphs.standard import Ring

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from bench.commands.run.curves.rows import CheckedRow
+from bench.curves.rows import CheckedRow
 from bench.harness.jobs import Outcome
 from bench.harness.runner import simulate_job
 from bench.harness.variants import parse_spec

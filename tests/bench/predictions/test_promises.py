@@ -11,9 +11,9 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.rules.lookup.matching import matching_theorem, on_same_algorithm
 from mpiddl.problems.quadratic import Quadratic
 from mpiddl.synchronization import rounds_in
+from mpiddl_extras.rules.runs.lookup.matching import matching_theorem, on_same_algorithm
 from theory.catalogue import THEOREMS
 from theory.common.units import ALL_WORKERS
 from theory.questions.ask import ask

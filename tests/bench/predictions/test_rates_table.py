@@ -16,7 +16,7 @@ from theory.curves.algorithm import Algorithm
 from theory.curves.guarantees import select_for_any_order
 from theory.curves.measures import _steps_of_v, measure
 from theory.curves.orders import ArrivalOrder, largest_lead
-from theory.questions.summary.table import Combination, rows
+from theory.rates.table import Combination, rows
 
 pytestmark = pytest.mark.slow
 

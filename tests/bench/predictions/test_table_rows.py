@@ -4,16 +4,16 @@ from itertools import product
 
 import pytest
 
-from bench.commands.claim.names import method_named
-from bench.commands.run.rates.methods import METHODS
-from bench.commands.show import main as show
 from bench.harness.families import OWN_NAMES, method_title
 from bench.harness.variants import NAMED_VARIANTS, parse_spec
 from bench.output.schema import LOSSES
 from bench.predictions.table_rows import table_row
 from bench.predictions.tables import LINEAR_ROWS, NEURAL_ROWS, default_specs
-from bench.rules.lookup.matching import described_algorithm
-from theory.questions.summary.cells import order_of_cell
+from bench.rates.methods import METHODS
+from mpiddl_extras.claims.names import method_named
+from mpiddl_extras.claims.show import main as show
+from mpiddl_extras.rules.runs.lookup.matching import described_algorithm
+from theory.rates.cells import order_of_cell
 
 pytestmark = pytest.mark.slow
 

@@ -26,12 +26,12 @@ def load(source, folder):
 
 def rule_result(module):
     """Return numbers from the final model of `written`, or WRONG if `plain` has another."""
-    from bench.rules.loading import Graphs, rules_of
-    from bench.rules.setting import Setting
-    from bench.rules.training import train
     from mpiddl.problems.network import NeuralNetwork
     from mpiddl.problems.parts import Sequential
     from mpiddl.problems.parts.dense import Dense
+    from mpiddl_extras.rules.runs.loading import Graphs, rules_of
+    from mpiddl_extras.rules.runs.setting import Setting
+    from mpiddl_extras.rules.runs.training import train
 
     rows = np.random.default_rng(0).normal(size=(48, 4))
     rows[:, -1] = rows[:, 0] > rows[:, 1]
@@ -44,9 +44,9 @@ def rule_result(module):
 
 def proof_result(module):
     """Return how many rounds a proof reads of `written`. It raises if the rule is not covered."""
-    from bench.commands.prove.verification import OPTIONS
-    from bench.rules.prove import question_of
-    from theory.rules.checker.algorithm import read_algorithm
+    from mpiddl_extras.rules.checker.algorithm import read_algorithm
+    from mpiddl_extras.rules.commands.prove.verification import OPTIONS
+    from mpiddl_extras.rules.runs.prove import question_of
 
     rule = question_of("written", module.written, OPTIONS).rule
     return [len(read_algorithm(rule, 4, 0.1).reading.rounds)]

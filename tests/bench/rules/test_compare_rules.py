@@ -9,12 +9,12 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.rules import comparison
-from bench.rules.loading import Graphs, make_rule
-from bench.rules.paired import PairedRuns
-from bench.rules.scoring import Curves
-from bench.rules.setting import Setting
 from mpiddl.rules import survey
+from mpiddl_extras.rules.runs import comparison
+from mpiddl_extras.rules.runs.loading import Graphs, make_rule
+from mpiddl_extras.rules.runs.paired import PairedRuns
+from mpiddl_extras.rules.runs.scoring import Curves
+from mpiddl_extras.rules.runs.setting import Setting
 from tests.fake_device import FakeDevice
 from tests.launcher import launch, mpirun
 
@@ -141,7 +141,7 @@ def test_a_period_costs_the_same_in_both_spellings_and_silence_is_named(monkeypa
         if (worker.round + 1) % period == 0:
             state.x = worker.mean(state.x)
 
-    monkeypatch.setattr("bench.rules.checks.APART_GRADIENTS", 64)
+    monkeypatch.setattr("mpiddl_extras.rules.runs.checks.APART_GRADIENTS", 64)
     rules = [partial(survey.local_sgd, period=4), by_round, partial(by_round, period=10**9)]
     found = compared(rules, runs=4, target=0.05)
     as_loop, as_rounds, _ = found.rows

@@ -10,14 +10,19 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.rules.derived import NoRuleError, derived_rule, function_from, shared_name_note
-from bench.rules.derived.writing import SHAPES, RuleWriter
-from bench.rules.loading import Graphs, make_rule
-from bench.rules.setting import Setting
 from mpiddl.architecture.gossip import Gossip
 from mpiddl.recipes import recipes
-from mpiddl.rules.runtime.execution import run_directly
-from mpiddl.rules.runtime.names import SHIPPED
+from mpiddl_extras.rules.runs.derived import (
+    NoRuleError,
+    derived_rule,
+    function_from,
+    shared_name_note,
+)
+from mpiddl_extras.rules.runs.derived.writing import SHAPES, RuleWriter
+from mpiddl_extras.rules.runs.loading import Graphs, make_rule
+from mpiddl_extras.rules.runs.setting import Setting
+from mpiddl_extras.rules.runtime.execution import run_directly
+from mpiddl_extras.rules.runtime.names import SHIPPED
 from tests.sampling import sweep
 
 LR = 0.02

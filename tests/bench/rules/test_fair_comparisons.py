@@ -10,15 +10,15 @@ import pytest
 from scipy import stats
 
 import mpiddl
-from bench.rules import comparison, figure
-from bench.rules.loading import Graphs, make_rule
-from bench.rules.paired import PairedRuns
-from bench.rules.scoring import Curves
-from bench.rules.setting import Setting
 from mpiddl import rules
 from mpiddl.problems.least_squares import LeastSquares
 from mpiddl.problems.logistic import LogisticRegression
-from mpiddl.rules.runtime.execution import run_directly
+from mpiddl_extras.rules.runs import comparison, figure
+from mpiddl_extras.rules.runs.loading import Graphs, make_rule
+from mpiddl_extras.rules.runs.paired import PairedRuns
+from mpiddl_extras.rules.runs.scoring import Curves
+from mpiddl_extras.rules.runs.setting import Setting
+from mpiddl_extras.rules.runtime.execution import run_directly
 
 RANDOM = np.random.default_rng(3)
 FEATURES = RANDOM.normal(size=(48, 4))

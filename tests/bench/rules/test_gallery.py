@@ -8,16 +8,16 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.rules import checks
-from bench.rules.loading import Graphs, make_rule, rules_of
-from bench.rules.setting import Setting, usual_step_size
-from bench.rules.training import train
 from mpiddl.compression import compressors
 from mpiddl.rules import gallery, survey
-from mpiddl.rules.runtime.execution import run_directly
-from mpiddl.rules.runtime.recording import NotTraceable
-from mpiddl.rules.runtime.staleness import random_delay
-from theory.rules.closure import Closure
+from mpiddl_extras.rules.analysis.closure import Closure
+from mpiddl_extras.rules.runs import checks
+from mpiddl_extras.rules.runs.loading import Graphs, make_rule, rules_of
+from mpiddl_extras.rules.runs.setting import Setting, usual_step_size
+from mpiddl_extras.rules.runs.training import train
+from mpiddl_extras.rules.runtime.execution import run_directly
+from mpiddl_extras.rules.runtime.recording import NotTraceable
+from mpiddl_extras.rules.runtime.staleness import random_delay
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("ample_budget")]
 

@@ -11,9 +11,6 @@ import sympy as sp
 
 from bench.harness.variants import parse_spec
 from bench.options import Options
-from bench.rules.derived import NoRuleError, _with_step_size, derived_rule
-from bench.rules.derived.simulation import STEP_SIZE, TOLERANCE, differences
-from bench.rules.lookup.matching import EQUAL_VARIANTS
 from mpiddl import ConfigurationError, Variant, prove_rule, theory_of
 from mpiddl.__main__ import main
 from mpiddl.compression import MessageKey
@@ -21,7 +18,10 @@ from mpiddl.compression.channels import parse_channel
 from mpiddl.names import EntryPoint, resolve
 from mpiddl.optim.rates import Rate
 from mpiddl.recipes import recipes
-from mpiddl.rules.runtime.names import SHIPPED
+from mpiddl_extras.rules.runs.derived import NoRuleError, _with_step_size, derived_rule
+from mpiddl_extras.rules.runs.derived.simulation import STEP_SIZE, TOLERANCE, differences
+from mpiddl_extras.rules.runs.lookup.matching import EQUAL_VARIANTS
+from mpiddl_extras.rules.runtime.names import SHIPPED
 from tests.source_files import ROOT
 from theory.catalogue import THEOREMS
 
@@ -41,7 +41,7 @@ def one_simulation_of_each_derived_rule():
         return known[key]
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("bench.rules.derived.differences", cached)
+        patch.setattr("mpiddl_extras.rules.runs.derived.differences", cached)
         yield
 
 
@@ -218,7 +218,7 @@ def test_the_printed_rule_is_the_one_that_was_simulated(name, monkeypatch):
         simulated.append(inspect.getsource(function))
         return differences(function, *others)
 
-    monkeypatch.setattr("bench.rules.derived.differences", spy)
+    monkeypatch.setattr("mpiddl_extras.rules.runs.derived.differences", spy)
     assert [theory_of(name).rule] == simulated
 
 

@@ -12,20 +12,20 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.commands.rule import command
-from bench.commands.speed import comparison as benchmark
 from bench.options import Options
-from bench.rules import checks, comparison, figure
-from bench.rules.candidates import SHIPPED
-from bench.rules.loading import Graphs, make_rule
-from bench.rules.named import NamedRule
-from bench.rules.paired import PairedRuns
-from bench.rules.scoring import Curves
-from bench.rules.setting import Setting
 from mpiddl import rules
 from mpiddl.problems.logistic import LogisticRegression
-from mpiddl.rules.runtime.execution import Processes, run_directly
-from mpiddl.rules.runtime.traffic import Meter
+from mpiddl_extras.measuring.speed import comparison as benchmark
+from mpiddl_extras.rules.commands.rule import command
+from mpiddl_extras.rules.runs import checks, comparison, figure
+from mpiddl_extras.rules.runs.candidates import SHIPPED
+from mpiddl_extras.rules.runs.loading import Graphs, make_rule
+from mpiddl_extras.rules.runs.named import NamedRule
+from mpiddl_extras.rules.runs.paired import PairedRuns
+from mpiddl_extras.rules.runs.scoring import Curves
+from mpiddl_extras.rules.runs.setting import Setting
+from mpiddl_extras.rules.runtime.execution import Processes, run_directly
+from mpiddl_extras.rules.runtime.traffic import Meter
 from theory.curves.draws import Draws
 
 N = 3

@@ -9,13 +9,13 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.rules import analysis, budget, checks, status
-from bench.rules.loading import Graphs, make_rule
-from bench.rules.setting import Setting
 from mpiddl.rules import gallery, survey
+from mpiddl_extras.rules.analysis.fixed_point import FixedPoint, find_fixed_point
+from mpiddl_extras.rules.runs import analysis, budget, checks, status
+from mpiddl_extras.rules.runs.loading import Graphs, make_rule
+from mpiddl_extras.rules.runs.setting import Setting
 from tests.bench.rules.small_analysis import analysed
 from tests.theory.rules.quadratics import LR, UNEQUAL, quadratic, rounds_of
-from theory.rules.fixed_point import FixedPoint, find_fixed_point
 
 pytestmark = pytest.mark.usefixtures("ample_budget")
 
@@ -117,7 +117,7 @@ def test_no_run_of_a_long_period_passes_the_horizon(monkeypatch):
         survey.local_sgd(worker, state, lr + 0 * worker.rank, period)
 
     monkeypatch.setattr(analysis, "EQUAL_ROUNDS_HORIZON", 2048)
-    monkeypatch.setattr("theory.rules.stability.MAX_GRADIENTS", 512)
+    monkeypatch.setattr("mpiddl_extras.rules.analysis.stability.MAX_GRADIENTS", 512)
     monkeypatch.setattr(analysis, "HORIZON", 512)
     fits, too_long = (analysed(partial(local_sgd, period=h), workers=1) for h in (128, 400))
     assert fits.max_step_size > 0

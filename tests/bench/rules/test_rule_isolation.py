@@ -8,18 +8,18 @@ import numpy as np
 import pytest
 
 from bench.inputs import plugins
-from bench.rules.prove import prove_rule
-from bench.rules.training import train
 from mpiddl.errors import ConfigurationError
 from mpiddl.rules import survey
-from mpiddl.rules.runtime import private_arrays, self_test, users_code
-from mpiddl.rules.runtime.copying import copy_of
-from mpiddl.rules.runtime.private_arrays import PrivateArrays
+from mpiddl_extras.rules.checker import purity
+from mpiddl_extras.rules.prover import NoProofError
+from mpiddl_extras.rules.runs.prove import prove_rule
+from mpiddl_extras.rules.runs.training import train
+from mpiddl_extras.rules.runtime import private_arrays, self_test, users_code
+from mpiddl_extras.rules.runtime.copying import copy_of
+from mpiddl_extras.rules.runtime.private_arrays import PrivateArrays
 from tests.bench.rules.rule_files import FEATURES, UPDATES, rule_file
 from tests.bench.rules.rule_results import proof_result
 from tests.bench.rules.written_rules import SETTING, rules_in, source_of, trained
-from theory.rules.checker import purity
-from theory.rules.prover import NoProofError
 
 
 def module_with(feature, spelling):

@@ -13,17 +13,17 @@ import pytest
 import mpiddl
 from bench.inputs.datasets import from_arrays
 from bench.predictions import study
-from bench.rules import analysis
-from bench.rules.judging import Property, judge
-from bench.rules.loading import Graphs, make_rule
-from bench.rules.result import analyse
-from bench.rules.setting import Setting
-from bench.rules.training import train
 from mpiddl.rules import survey
+from mpiddl_extras.rules.analysis import stability
+from mpiddl_extras.rules.analysis.closure import Closure
+from mpiddl_extras.rules.formulas.result import Formulas
+from mpiddl_extras.rules.runs import analysis
+from mpiddl_extras.rules.runs.judging import Property, judge
+from mpiddl_extras.rules.runs.loading import Graphs, make_rule
+from mpiddl_extras.rules.runs.result import analyse
+from mpiddl_extras.rules.runs.setting import Setting
+from mpiddl_extras.rules.runs.training import train
 from tests.bench.rules.small_analysis import DATA, FEATURES, analysed
-from theory.rules import stability
-from theory.rules.closure import Closure
-from theory.rules.formulas.result import Formulas
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("ample_budget")]
 
@@ -130,7 +130,7 @@ def test_the_verdict_is_true(name, monkeypatch):
 
 def test_an_offset_that_exact_gradients_lack_is_not_called_bias(monkeypatch):
     monkeypatch.setattr(
-        "bench.rules.result.judge",
+        "mpiddl_extras.rules.runs.result.judge",
         lambda evidence: replace(judge(evidence), offset_dominates=True),
     )
     assert re.search("no bias; .* an offset that the noise causes$", analysed(survey.sgd).verdict)
@@ -151,7 +151,7 @@ def test_a_bias_is_worded_by_its_share_of_the_floor(monkeypatch, share, pattern)
         properties = judgement.properties | {"noise_floor": floor}
         return replace(judgement, properties=properties, offset_dominates=True)
 
-    monkeypatch.setattr("bench.rules.result.judge", with_share)
+    monkeypatch.setattr("mpiddl_extras.rules.runs.result.judge", with_share)
     assert re.search(pattern, analysed(weight_decay).verdict)
 
 

@@ -15,16 +15,16 @@ import pytest
 import mpiddl
 from bench.inputs import plugins
 from bench.predictions.adapters import RunDraws
-from bench.rules.setting import Setting
-from bench.rules.training import train
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError
 from mpiddl.rules import survey
-from mpiddl.rules.runtime.execution import run_directly
+from mpiddl_extras.rules.analysis.task import simulate
+from mpiddl_extras.rules.runs.setting import Setting
+from mpiddl_extras.rules.runs.training import train
+from mpiddl_extras.rules.runtime.execution import run_directly
 from tests.bench.rules.survey_variants import VARIANTS
 from tests.bench.rules.written_rules import PROBLEM, ROUNDS, SETTING, rules_in, source_of, trained
 from tests.launcher import launch, mpirun
-from theory.rules.task import simulate
 
 COURSE = Path(__file__).parents[3] / "docs/course"
 

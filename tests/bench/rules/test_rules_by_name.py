@@ -10,16 +10,16 @@ import pytest
 import sympy as sp
 
 import mpiddl
-from bench.commands.prove.command import main as prove
-from bench.rules.derived import NoRuleError, derived_rule, variant_of
-from bench.rules.named import training_hint
-from bench.rules.prove import SHARD_WEIGHTS
-from bench.rules.worst_problem import WorstQuadratics
+from mpiddl.names.short_names import NAMED_VARIANTS
 from mpiddl.problems.least_squares import LeastSquares
 from mpiddl.recipes import recipes
-from mpiddl.rules.runtime.names import unknown_rule_message
-from mpiddl.short_names import NAMED_VARIANTS
-from theory.rules.worst_case.result import Quadratics
+from mpiddl_extras.rules.commands.prove.command import main as prove
+from mpiddl_extras.rules.runs.derived import NoRuleError, derived_rule, variant_of
+from mpiddl_extras.rules.runs.named import training_hint
+from mpiddl_extras.rules.runs.prove import SHARD_WEIGHTS
+from mpiddl_extras.rules.runs.worst_problem import WorstQuadratics
+from mpiddl_extras.rules.runtime.names import unknown_rule_message
+from mpiddl_extras.rules.worst_case.result import Quadratics
 
 pytestmark = pytest.mark.slow
 WORKERS = 4

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import mpiddl
 from bench.inputs import plugins
-from bench.rules.loading import Graphs, rules_of
-from bench.rules.setting import Setting
-from bench.rules.training import train
+from mpiddl_extras.rules.runs.loading import Graphs, rules_of
+from mpiddl_extras.rules.runs.setting import Setting
+from mpiddl_extras.rules.runs.training import train
 from tests.bench.rules.survey_variants import RING
 
 ROUNDS = 12

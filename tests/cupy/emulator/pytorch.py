@@ -18,7 +18,7 @@ import numpy as np
 import torch
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from mpiddl.pytorch import tensors
+from mpiddl_extras.pytorch import tensors
 from tests.cupy.emulator import streams
 from tests.cupy.mock_runtime import counts
 

@@ -14,14 +14,14 @@ from torch.distributed.optim import ZeroRedundancyOptimizer
 from torch.nn.parallel import DistributedDataParallel as DDP
 
 import mpiddl
-from bench.commands.peers import step_costs
-from bench.commands.peers.batched import batched_loss
-from bench.commands.peers.tasks import TASKS
-from bench.commands.peers.tiny_tasks import TINY_TASKS
-from mpiddl.launch import auto, report, session, spare_memory
 from mpiddl.pytorch import DistributedOptimizer
 from mpiddl.recipes.ladder import RUNGS, SPARSE, Conditions, choose
 from mpiddl.system import host_memory
+from mpiddl_extras.launch import auto, report, session, spare_memory
+from mpiddl_extras.measuring.peers import step_costs
+from mpiddl_extras.measuring.peers.batched import batched_loss
+from mpiddl_extras.measuring.peers.tasks import TASKS
+from mpiddl_extras.measuring.peers.tiny_tasks import TINY_TASKS
 from tests.launch.scripts.checks import RANK, WORLD, seeded, values
 from tests.launch.scripts.features import batches, loss, network
 from tests.launch.scripts.in_process import call

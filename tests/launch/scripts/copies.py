@@ -9,7 +9,7 @@ import torch.distributed as dist
 from torch import nn
 from torch.nn.parallel import DistributedDataParallel as DDP
 
-from mpiddl.pytorch.exchange import ModelExchange
+from mpiddl_extras.pytorch.exchange import ModelExchange
 from tests.launch.scripts.checks import RANK, WORLD
 from tests.launch.scripts.local_steps import run, same
 

@@ -476,12 +476,12 @@ def test_a_write_that_resembles_another_kind(seed, variant):
 
 
 def test_generated_scripts_notice_a_write_that_is_taken_for_an_update(monkeypatch):
-    monkeypatch.setattr("mpiddl.pytorch.local_steps.writes.Writes.take", lambda writes: None)
+    monkeypatch.setattr("mpiddl_extras.pytorch.local_steps.writes.Writes.take", lambda writes: None)
     assert any(Script(seed, "sparse_loco_4", BASIC_ACTIONS).run() for seed in range(4))
 
 
 def test_generated_scripts_notice_a_spike_that_is_compressed(monkeypatch):
-    monkeypatch.setattr("mpiddl.pytorch.gradients.spikes.SPIKE_FACTOR", inf)
+    monkeypatch.setattr("mpiddl_extras.pytorch.gradients.spikes.SPIKE_FACTOR", inf)
     script = Script(0, "powersgd", ["step", "step", "spike"] * 8)
     assert script.run(), script.done
 

@@ -16,7 +16,7 @@ from mpiddl.arrays import BLOCK_ENTRIES
 from mpiddl.comm import mpi
 from mpiddl.examples import host_as_worker
 from mpiddl.pytorch import DistributedOptimizer
-from mpiddl.pytorch.bypass import Bypass
+from mpiddl_extras.pytorch.bypass import Bypass
 from tests.launch.scripts.checks import RANK, WORLD, seeded, values
 from tests.launch.scripts.features import batches, loss, network
 from tests.launch.scripts.in_process import call

@@ -11,7 +11,7 @@ from torch import nn
 from torch.nn.parallel import DistributedDataParallel as DDP
 
 import mpiddl
-from mpiddl.launch.forms import HALF_PRECISION
+from mpiddl_extras.launch.forms import HALF_PRECISION
 from tests.launch.scripts import groups
 from tests.launch.scripts.checks import RANK, WORLD, seeded
 from tests.launch.scripts.groups import are_equal, launched

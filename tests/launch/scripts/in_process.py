@@ -11,7 +11,7 @@ import torch.distributed.checkpoint.state_dict
 import torch.distributed.fsdp
 from torch.optim.optimizer import _global_optimizer_post_hooks, _global_optimizer_pre_hooks
 
-from mpiddl.launch import command
+from mpiddl_extras.launch import command
 
 PATCHED = (
     *(dist, dist.distributed_c10d, dist.device_mesh, dist.fsdp, torch.multiprocessing),
@@ -36,7 +36,7 @@ def restored():
             dist.destroy_process_group()
         for owner, saved in attributes:
             for name, value in saved.items():
-                if callable(value) and "mpiddl/launch" in _source(vars(owner)[name]):
+                if callable(value) and "mpiddl_extras/launch" in _source(vars(owner)[name]):
                     setattr(owner, name, value)
         ddp, saved = attributes[5]
         for name in ("__init__", "_ddp_init_helper", "_pre_forward", "_post_forward"):

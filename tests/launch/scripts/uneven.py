@@ -12,8 +12,9 @@ from mpi4py import MPI
 from torch.nn.parallel import DistributedDataParallel as DDP
 
 from mpiddl import load_model
-from mpiddl.pytorch import DistributedOptimizer, RuleOptimizer, garbage
+from mpiddl.pytorch import DistributedOptimizer, RuleOptimizer
 from mpiddl.runtime import shutdown
+from mpiddl_extras.pytorch import garbage
 from tests import absences
 from tests.launch.scripts.in_process import call
 from tests.leaks import leaks

@@ -23,7 +23,7 @@ VARIANTS = [
 def leaks(monkeypatch):
     from tests.leaks import leaks  # it starts MPI
 
-    monkeypatch.setattr("mpiddl.pytorch.garbage.MIN_ENTRIES", inf)  # it would hide cycles
+    monkeypatch.setattr("mpiddl_extras.pytorch.garbage.MIN_ENTRIES", inf)  # it would hide cycles
     monkeypatch.setattr(spill, "MAX_MEMORY_BYTES", 0)  # so that a small model needs files too
     return leaks
 

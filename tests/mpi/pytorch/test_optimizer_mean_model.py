@@ -54,7 +54,7 @@ def assert_holds_saved_mean(model, opt, folder):
     "variant", ["bsp", "local:4 / ps", "ssp:1 / gossip:ring", "local:4 / ps:servers=1"]
 )
 def test_it_holds_the_mean_of_a_checkpoint(comm, tmp_path, monkeypatch, variant, dtype):
-    monkeypatch.setattr("mpiddl.pytorch.mean_model.COALESCE_BYTES", 1)  # several messages
+    monkeypatch.setattr("mpiddl_extras.pytorch.mean_model.COALESCE_BYTES", 1)  # several messages
     folder = comm.allgather(tmp_path)[0]
     model = network(dtype)
     with distributed(model, variant, comm=comm, broadcast_buffers=False) as opt:

@@ -7,7 +7,7 @@ import pytest
 import sympy as sp
 
 from theory.catalogue import THEOREMS
-from theory.catalogue.gd import worst_case_trial
+from theory.catalogue.others.gd import worst_case_trial
 from theory.common.positivity import Domain
 from theory.proof.derivation import Mutation, Proof, ProofError
 from theory.proof.forms import Scalar, Vector, inner

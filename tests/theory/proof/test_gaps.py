@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.catalogue import THEOREMS, bsp, local_gossip
+from theory.catalogue import THEOREMS, local_gossip
+from theory.catalogue import synchronous as bsp
 from theory.catalogue.shared import bounds, gaps, small_gain
 from theory.catalogue.shared.lemmas import X_NEXT, F, sq
 from theory.catalogue.shared.tuning import counterexample

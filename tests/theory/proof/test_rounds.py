@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.catalogue import THEOREMS, choco
+from theory.catalogue import THEOREMS
+from theory.catalogue import compressed_gossip as choco
 from theory.catalogue.shared import bounds, lemmas, small_gain
 from theory.catalogue.shared.bounds import norm
 from theory.catalogue.shared.lemmas import D_NEXT, sq

@@ -9,7 +9,7 @@ import pytest
 import sympy as sp
 
 from theory.catalogue import THEOREMS
-from theory.catalogue.stability import root_stability
+from theory.catalogue.others.stability import root_stability
 from theory.common.positivity import Domain
 from theory.proof import lyapunov
 from theory.proof.derivation import Proof, ProofError

@@ -6,13 +6,14 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.catalogue import THEOREMS, qsparse
-from theory.catalogue.delayed import MAX_DELAY
+from theory.catalogue import THEOREMS
+from theory.catalogue import local_error_feedback as qsparse
+from theory.catalogue.asynchronous import convex as weighted_convex
+from theory.catalogue.asynchronous.nonconvex import GRADIENT_SIZE, LAG, xi
+from theory.catalogue.asynchronous_iid import MAX_DELAY
 from theory.catalogue.shared import gaps, small_gain
 from theory.catalogue.shared.bounds import DELAY, norm, stacked_vector
 from theory.catalogue.shared.lemmas import V_NEXT, V, sq
-from theory.catalogue.weighted import convex as weighted_convex
-from theory.catalogue.weighted.nonconvex import GRADIENT_SIZE, LAG, xi
 from theory.common.positivity import Domain
 from theory.proof import gains, rules
 from theory.proof.axioms.turns import UNEVENNESS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from theory.questions.logs.reader import Log, LoggedSeries
+from mpiddl_extras.logs.reading.reader import Log, LoggedSeries
 
 t = np.arange(1.0, 2001)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from theory.questions.logs.reader import read_log
+from mpiddl_extras.logs.reading.reader import read_log
 
 
 @pytest.fixture

@@ -13,11 +13,11 @@ from collections import Counter, defaultdict
 from itertools import product
 from pathlib import Path
 
+from mpiddl_extras.logs.baseline import against_baseline
+from mpiddl_extras.logs.check import check
+from mpiddl_extras.logs.reading.reader import read_log
+from mpiddl_extras.logs.verdict import Verdict
 from tests.theory.questions import training_runs as runs
-from theory.questions.baseline import against_baseline
-from theory.questions.check import check
-from theory.questions.logs.reader import read_log
-from theory.questions.verdict import Verdict
 
 CHECKS = (
     ("theorem", "log"),

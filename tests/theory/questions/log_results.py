@@ -6,8 +6,8 @@ import re
 import shlex
 from itertools import islice
 
-from theory.questions.constants import InputError
-from theory.questions.logs.reader import read_log
+from mpiddl_extras.logs.constants import InputError
+from mpiddl_extras.logs.reading.reader import read_log
 
 
 def points(log, role="loss"):

@@ -10,8 +10,8 @@ import sys
 import numpy as np
 from scipy.signal import lfilter
 
-from theory.questions.logs.reader import LoggedSeries
-from theory.questions.symptoms import find_late_rise
+from mpiddl_extras.logs.reading.reader import LoggedSeries
+from mpiddl_extras.logs.symptoms import find_late_rise
 
 DESCENTS = [  # from 1 towards 0, as the share x of the run goes from 0 to 1
     lambda x: 1 / np.sqrt(1 + 100 * x),

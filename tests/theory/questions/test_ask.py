@@ -6,13 +6,13 @@ import json
 
 import pytest
 
+from mpiddl_extras.logs.bound import STABILITY_MEASURES, Bound
+from mpiddl_extras.logs.constants import parse_constants
 from tests.sampling import FULL
 from tests.theory.questions.theorem_constants import VALUES, constants
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
 from theory.questions.ask import ask
-from theory.questions.bound import STABILITY_MEASURES, Bound
-from theory.questions.constants import parse_constants
 
 CONVEX = {"L": 1, "R2": 4, "sigma2": 3, "n": 32}
 

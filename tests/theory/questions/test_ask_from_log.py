@@ -8,13 +8,13 @@ import numpy as np
 import pytest
 
 from mpiddl.runtime.training_log import probe_interval
+from mpiddl_extras.logs import workers
+from mpiddl_extras.logs.reading.reader import read_log
+from mpiddl_extras.logs.workers import scaling
 from tests.logs import SimulatedLog
 from tests.sampling import sweep
 from tests.theory.questions import worker_sweep
 from theory.__main__ import main
-from theory.questions import workers
-from theory.questions.logs.reader import read_log
-from theory.questions.workers import scaling
 
 
 def write(path, norms2, sigma2=20.0, zeta2=0.0, seed=0):

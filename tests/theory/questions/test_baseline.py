@@ -7,9 +7,9 @@ import json
 import numpy as np
 import pytest
 
+from mpiddl_extras.logs.baseline import against_baseline
 from tests.theory.questions.array_logs import logged, t
 from theory.__main__ import main
-from theory.questions.baseline import against_baseline
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 

@@ -9,14 +9,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from mpiddl_extras.logs.check import check
+from mpiddl_extras.logs.output import check_lines
+from mpiddl_extras.logs.quantities import running_mean
+from mpiddl_extras.logs.reading.reader import Log
 from tests.theory.questions.array_logs import logged, t
 from tests.theory.questions.theorem_constants import constants
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
-from theory.questions.check import check
-from theory.questions.logs.reader import Log
-from theory.questions.output import check_lines
-from theory.questions.quantities import running_mean
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 

@@ -5,6 +5,9 @@ from contextlib import suppress
 import pytest
 from hypothesis import HealthCheck, given, settings
 
+from mpiddl_extras.logs.check import check
+from mpiddl_extras.logs.constants import InputError
+from mpiddl_extras.logs.verdict import Verdict
 from tests.sampling import FULL
 from tests.theory.questions.log_results import advised_readings, points
 from tests.theory.questions.log_samples import (
@@ -14,9 +17,6 @@ from tests.theory.questions.log_samples import (
     scripted_log,
     scripted_logs,
 )
-from theory.questions.check import check
-from theory.questions.constants import InputError
-from theory.questions.verdict import Verdict
 
 pytestmark = pytest.mark.slow
 PLAINEST = {name: values[0] for name, values in SHAPES.items()}

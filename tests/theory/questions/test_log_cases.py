@@ -4,9 +4,9 @@ import random
 
 import pytest
 
+from mpiddl_extras.logs.constants import InputError
 from tests.theory.questions.log_results import hints, points
 from tests.theory.questions.log_texts import CURVE, csv, printed
-from theory.questions.constants import InputError
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 PLAIN = "step {t} loss {y}"

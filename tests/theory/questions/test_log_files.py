@@ -8,10 +8,10 @@ import zipfile
 import numpy as np
 import pytest
 
+from mpiddl_extras.logs.constants import InputError
+from mpiddl_extras.logs.reading.reader import read_log
 from tests.theory.questions.log_results import points
 from tests.theory.questions.log_texts import DOCUMENTS, POINTS, TEXTS, csv
-from theory.questions.constants import InputError
-from theory.questions.logs.reader import read_log
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 

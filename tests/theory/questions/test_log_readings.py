@@ -10,17 +10,17 @@ import tracemalloc
 import numpy as np
 import pytest
 
-from mpiddl.inputs.tables import decode
+from mpiddl.system.inputs.tables import decode
+from mpiddl_extras.logs.baseline import against_baseline
+from mpiddl_extras.logs.check import check
+from mpiddl_extras.logs.constants import InputError
+from mpiddl_extras.logs.reading.reader import Log, LoggedSeries, read_log
+from mpiddl_extras.logs.symptoms import find_bad_values, find_freeze
+from mpiddl_extras.logs.verdict import Verdict
 from tests.theory.questions.log_results import hints, points
 from tests.theory.questions.log_samples import sample
 from tests.theory.questions.log_texts import CURVE, TEXTS, csv, printed
 from theory.__main__ import main
-from theory.questions.baseline import against_baseline
-from theory.questions.check import check
-from theory.questions.constants import InputError
-from theory.questions.logs.reader import Log, LoggedSeries, read_log
-from theory.questions.symptoms import find_bad_values, find_freeze
-from theory.questions.verdict import Verdict
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 
@@ -571,8 +571,8 @@ DENSE_LOGS = {
     [("printed", 6), ("comment and emoji", 9), ("json document", 8), ("json with emoji", 8)],
 )
 def test_memory_is_a_small_multiple_of_the_file(name, multiple, read, monkeypatch):
-    monkeypatch.setattr("theory.questions.logs.formats.BLOCK_ROWS", 50)
-    monkeypatch.setattr("theory.questions.logs.formats.MAX_PREAMBLE", 100)
+    monkeypatch.setattr("mpiddl_extras.logs.reading.formats.BLOCK_ROWS", 50)
+    monkeypatch.setattr("mpiddl_extras.logs.reading.formats.MAX_PREAMBLE", 100)
     text = DENSE_LOGS[name]
     read(PLAIN)  # for the imports
     tracemalloc.start()

@@ -3,13 +3,13 @@
 import numpy as np
 import pytest
 
+from mpiddl_extras.logs.baseline import against_baseline
+from mpiddl_extras.logs.check import check
+from mpiddl_extras.logs.constants import InputError
+from mpiddl_extras.logs.reading import formats
+from mpiddl_extras.logs.reading.reader import Log, LoggedSeries
 from tests.theory.questions.log_results import points
 from tests.theory.questions.noisy_curves import NOISES, alarms
-from theory.questions.baseline import against_baseline
-from theory.questions.check import check
-from theory.questions.constants import InputError
-from theory.questions.logs import formats
-from theory.questions.logs.reader import Log, LoggedSeries
 
 CURVE = [(10 * count, round(4 / count, 4)) for count in range(1, 61)]
 PLAIN = "step {step} loss {loss}"

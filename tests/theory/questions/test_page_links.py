@@ -8,8 +8,8 @@ import sympy as sp
 
 from theory.catalogue import THEOREMS
 from theory.common.latex import latex
-from theory.questions.summary.page import _formulas, bounded_quantity
-from theory.questions.summary.repeats import name_repeated_parts
+from theory.rates.page import _formulas, bounded_quantity
+from theory.rates.repeats import name_repeated_parts
 from theory.symbols import MEANING, R, symbol
 
 PAGE = Path(__file__).parents[3] / "docs/reference/theorems.md"

@@ -13,16 +13,16 @@ import sympy as sp
 from tests.launcher import HANG
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
-from theory.questions.summary import formats, table
-from theory.questions.summary.cells import (
+from theory.rates import formats, table
+from theory.rates.cells import (
     IN_SHORT,
     known_constants,
     needs_fixed_lead,
     order_of_cell,
 )
-from theory.questions.summary.methods import LOSSES, MEANINGS, TABLE_OF_RATES
-from theory.questions.summary.orders import GRADIENT_SCALES, at_unit_scales
-from theory.questions.summary.table import CENTRAL, Combination, objective_of, rate_of
+from theory.rates.methods import LOSSES, MEANINGS, TABLE_OF_RATES
+from theory.rates.orders import GRADIENT_SCALES, at_unit_scales
+from theory.rates.table import CENTRAL, Combination, objective_of, rate_of
 
 pytestmark = pytest.mark.slow
 
@@ -176,5 +176,5 @@ def test_orders_are_printed_in_a_locale_without_their_symbols(words, monkeypatch
 
 
 def test_the_records_need_no_sympy():
-    program = "import sys, theory.questions.summary.methods; sys.exit('sympy' in sys.modules)"
+    program = "import sys, theory.rates.methods; sys.exit('sympy' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True, timeout=HANG)

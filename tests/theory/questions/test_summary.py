@@ -11,15 +11,15 @@ from pathlib import Path
 import pytest
 import sympy as sp
 
+from mpiddl_extras.logs.bound import evaluate, symbol_names
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
 from theory.catalogue.shared.tuning import falls_exponentially
 from theory.common.latex import assumption, latex
-from theory.questions.bound import evaluate, symbol_names
-from theory.questions.summary.formats import FORMATS, format_speedup, format_terms, read_exponents
-from theory.questions.summary.orders import order, rescale
-from theory.questions.summary.page import page
-from theory.questions.summary.table import CENTRAL, Combination, has_exact_gradients, rate_of, rows
+from theory.rates.formats import FORMATS, format_speedup, format_terms, read_exponents
+from theory.rates.orders import order, rescale
+from theory.rates.page import page
+from theory.rates.table import CENTRAL, Combination, has_exact_gradients, rate_of, rows
 from theory.statement import Assumption
 from theory.symbols import symbol
 from theory.verify.report import as_json, verify

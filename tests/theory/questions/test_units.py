@@ -6,13 +6,14 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.perfmodel import step_counts
+from mpiddl_extras.logs.ask import add_measured_constants
+from mpiddl_extras.logs.check import check
+from mpiddl_extras.logs.constants import InputError
+from mpiddl_extras.logs.output import answer_lines
+from mpiddl_extras.logs.reading.reader import read_log
+from mpiddl_extras.planning.model import step_counts
 from theory.catalogue import THEOREMS
-from theory.questions.ask import add_measured_constants, ask
-from theory.questions.check import check
-from theory.questions.constants import InputError
-from theory.questions.logs.reader import read_log
-from theory.questions.output import answer_lines
+from theory.questions.ask import ask
 
 pytestmark = pytest.mark.slow
 

@@ -7,9 +7,9 @@ from math import inf
 import pytest
 import sympy as sp
 
+from mpiddl_extras.planning.model.wall_clock import TUNED_BOUNDS, steps_to_reach
 from theory.catalogue import THEOREMS
 from theory.common.algebra import is_zero
-from theory.questions.wall_clock import TUNED_BOUNDS, steps_to_reach
 from theory.symbols import LOCALS, symbol
 
 CONSTANTS = {"L": 2.0, "Delta": 3.0, "sigma2": 5.0}

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from mpiddl_extras.logs.bound import Bound
+from mpiddl_extras.logs.constants import parse_constants
 from theory.catalogue import THEOREMS
-from theory.questions.bound import Bound
-from theory.questions.constants import parse_constants
 
 VALUES = parse_constants(
     [

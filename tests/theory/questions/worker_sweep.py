@@ -15,9 +15,9 @@ import numpy as np
 
 from mpiddl.problems.datasets import load
 from mpiddl.runtime.training_log import probe_interval
+from mpiddl_extras.logs.reading.reader import read_log
+from mpiddl_extras.logs.workers import scaling
 from tests.logs import SimulatedLog
-from theory.questions.logs.reader import read_log
-from theory.questions.workers import scaling
 
 DIGITS = load("digits")
 X, Y = (

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import numpy as np
 
-from mpiddl.rules.runtime.tracing import Rule
+from mpiddl_extras.rules.analysis.task import Task
+from mpiddl_extras.rules.runtime.tracing import Rule
 from theory.communication import mixing
 from theory.curves.objective import LinearModel
-from theory.rules.task import Task
 
 N, LR, SIGMA = 4, 0.1, 0.5
 CENTRES = np.array([3.0, 1.0, -2.0, 2.0])

@@ -10,10 +10,10 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from bench.rules.any_graph import AnyGraph
 from mpiddl import ConfigurationError, prove_rule
 from mpiddl.__main__ import main
 from mpiddl.rules import survey
+from mpiddl_extras.rules.runs.any_graph import AnyGraph
 from tests.sampling import FULL
 
 pytestmark = pytest.mark.slow

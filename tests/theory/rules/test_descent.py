@@ -10,16 +10,16 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from bench.commands.prove import descent
 from mpiddl import ConfigurationError, prove_rule
 from mpiddl.__main__ import main
 from mpiddl.rules import gallery, survey
+from mpiddl_extras.rules.checker.descent import Descent
+from mpiddl_extras.rules.checker.errors import RejectedError
+from mpiddl_extras.rules.checker.positivity import Blocks
+from mpiddl_extras.rules.commands.prove import descent
+from mpiddl_extras.rules.prover.descent.search import least_bound
+from mpiddl_extras.rules.prover.descent.theorem import ProvedBound
 from theory.catalogue import THEOREMS
-from theory.rules.checker.descent import Descent
-from theory.rules.checker.errors import RejectedError
-from theory.rules.checker.positivity import Blocks
-from theory.rules.prover.descent.search import least_bound
-from theory.rules.prover.descent.theorem import ProvedBound
 
 ONES = dict.fromkeys(("Delta", "R", "sigma", "zeta"), 1) | {"n": 4}
 

@@ -14,21 +14,21 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from bench.commands.verify import quadratics
-from bench.commands.verify.quadratics import on_lazy_ring
 from mpiddl.rules import gallery, survey
+from mpiddl_extras.rules.commands.prove import quadratics
+from mpiddl_extras.rules.commands.prove.quadratics import on_lazy_ring
+from mpiddl_extras.rules.formulas import derivation, stability
+from mpiddl_extras.rules.formulas.check import Check
+from mpiddl_extras.rules.formulas.derivation import UNCONFIRMED, derive
+from mpiddl_extras.rules.formulas.model import Model
+from mpiddl_extras.rules.formulas.moments import Branch, Moments
+from mpiddl_extras.rules.formulas.printing import MAX_LENGTH, TEXT
+from mpiddl_extras.rules.formulas.result import LABELS, Formulas
+from mpiddl_extras.rules.formulas.series import Series
+from mpiddl_extras.rules.formulas.symbols import c, gap, h, lr, n, omega, sigma, x_star, zeta
 from tests.theory.rules import formula_rules as rules
 from theory import symbols as notation
 from theory.catalogue import THEOREMS
-from theory.rules.formulas import derivation, stability
-from theory.rules.formulas.check import Check
-from theory.rules.formulas.derivation import UNCONFIRMED, derive
-from theory.rules.formulas.model import Model
-from theory.rules.formulas.moments import Branch, Moments
-from theory.rules.formulas.printing import MAX_LENGTH, TEXT
-from theory.rules.formulas.result import LABELS, Formulas
-from theory.rules.formulas.series import Series
-from theory.rules.formulas.symbols import c, gap, h, lr, n, omega, sigma, x_star, zeta
 
 alpha, beta, nu, period, clients, p, omega2 = sp.symbols("alpha beta nu period clients p omega2")
 decay = sp.Symbol("decay")

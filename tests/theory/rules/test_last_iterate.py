@@ -12,15 +12,15 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from bench.commands.prove import last_iterate
 from mpiddl import ConfigurationError, prove_rule
 from mpiddl.__main__ import main
 from mpiddl.rules import gallery, survey
-from theory.rules.checker.errors import RejectedError
-from theory.rules.checker.last_iterate import LastIterateConditions
-from theory.rules.prover.last_iterate.trials import Losses, Problem
-from theory.rules.prover.step_sizes import rising_proofs
-from theory.rules.prover.trials import DIMENSION
+from mpiddl_extras.rules.checker.errors import RejectedError
+from mpiddl_extras.rules.checker.last_iterate import LastIterateConditions
+from mpiddl_extras.rules.commands.prove import last_iterate
+from mpiddl_extras.rules.prover.last_iterate.trials import Losses, Problem
+from mpiddl_extras.rules.prover.step_sizes import rising_proofs
+from mpiddl_extras.rules.prover.trials import DIMENSION
 
 both_classes = pytest.mark.parametrize("losses", ["strongly convex", "pl"])
 

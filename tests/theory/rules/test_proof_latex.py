@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from mpiddl import prove_rule
-from theory.rules.prover.latex import latex_statement
+from mpiddl_extras.rules.prover.latex import latex_statement
 
 
 def typeset(sentence):

@@ -11,21 +11,21 @@ import pytest
 import sympy as sp
 
 import mpiddl
-from bench.commands.prove import heartbeat
-from bench.commands.prove.verification import OPTIONS
 from bench.output.series import Plot
-from bench.rules.prove import question_of
-from bench.rules.proving import prove_on_data, with_bound
-from bench.rules.setting import task_of
 from mpiddl import prove_rule
 from mpiddl.__main__ import main
 from mpiddl.rules import gallery, survey
+from mpiddl_extras.rules.analysis.quadratic import QuadraticTask
+from mpiddl_extras.rules.analysis.task import Task
+from mpiddl_extras.rules.commands.prove import heartbeat
+from mpiddl_extras.rules.commands.prove.verification import OPTIONS
+from mpiddl_extras.rules.prover.data import variance_bounds
+from mpiddl_extras.rules.prover.search import best_rate
+from mpiddl_extras.rules.runs.prove import question_of
+from mpiddl_extras.rules.runs.proving import prove_on_data, with_bound
+from mpiddl_extras.rules.runs.setting import task_of
 from tests.launcher import wait_until
 from theory.curves.objective import LinearModel
-from theory.rules.prover.data import variance_bounds
-from theory.rules.prover.search import best_rate
-from theory.rules.quadratic import QuadraticTask
-from theory.rules.task import Task
 
 pytestmark = pytest.mark.slow
 

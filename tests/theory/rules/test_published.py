@@ -6,11 +6,11 @@ from math import sqrt
 import numpy as np
 import pytest
 
-from bench.commands.prove.verification import OPTIONS
-from bench.rules.prove import question_of
 from mpiddl.rules import gallery, survey
-from theory.rules.checker import reading
-from theory.rules.prover.search import best_rate
+from mpiddl_extras.rules.checker import reading
+from mpiddl_extras.rules.commands.prove.verification import OPTIONS
+from mpiddl_extras.rules.prover.search import best_rate
+from mpiddl_extras.rules.runs.prove import question_of
 
 pytestmark = pytest.mark.slow
 

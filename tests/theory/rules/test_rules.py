@@ -11,7 +11,11 @@ import numpy as np
 import pytest
 
 from mpiddl.rules import survey
-from mpiddl.rules.runtime.recording import NotTraceable
+from mpiddl_extras.rules.analysis.closure import Closure
+from mpiddl_extras.rules.analysis.settling import Outcome, measured_gap, predicted_gap
+from mpiddl_extras.rules.analysis.stability import measured_limit, predicted_limit
+from mpiddl_extras.rules.analysis.task import Task, simulate
+from mpiddl_extras.rules.runtime.recording import NotTraceable
 from tests.theory.rules.quadratics import (
     CENTRES,
     LAZY_RING,
@@ -27,10 +31,6 @@ from theory.curves.algorithm import Channel
 from theory.curves.draws import Draws
 from theory.curves.moments import JointMoments
 from theory.curves.objective import LinearModel
-from theory.rules.closure import Closure
-from theory.rules.settling import Outcome, measured_gap, predicted_gap
-from theory.rules.stability import measured_limit, predicted_limit
-from theory.rules.task import Task, simulate
 
 pytestmark = pytest.mark.slow
 

@@ -5,10 +5,10 @@ from itertools import islice
 import numpy as np
 import pytest
 
-from bench.rules.prove import question_of
-from mpiddl.rules.runtime.execution import run_directly
-from mpiddl.rules.runtime.worker import Workload
-from theory.rules.checker.algorithm import read_algorithm
+from mpiddl_extras.rules.checker.algorithm import read_algorithm
+from mpiddl_extras.rules.runs.prove import question_of
+from mpiddl_extras.rules.runtime.execution import run_directly
+from mpiddl_extras.rules.runtime.worker import Workload
 
 OPTIONS = {"L": 1, "mu": 1, "workers": 4, "graph": "complete", "compressor": "randk:0.5"}
 SIZE = 32

@@ -13,21 +13,21 @@ from math import isnan, nan, sqrt
 import numpy as np
 import pytest
 
-from bench.commands.prove import verification
-from bench.rules.proof_replay import require_same_as_run
-from bench.rules.prove import prove_rule, question_of
 from mpiddl import ConfigurationError
 from mpiddl.rules import gallery, survey
-from theory.rules.checker.algorithm import read_algorithm
-from theory.rules.checker.check import Conditions
-from theory.rules.checker.errors import RejectedError
-from theory.rules.checker.factors import exact, exact_together
-from theory.rules.checker.forms import DEVIATION, Product, QuadraticForm
-from theory.rules.checker.positivity import Blocks, is_positive_definite
-from theory.rules.prover import NoProofError
-from theory.rules.prover.search import best_rate, least_bound, slower_rate
-from theory.rules.prover.template import make_template
-from theory.rules.prover.theorem import Certificate, LinearConvergence, round_down, round_up
+from mpiddl_extras.rules.checker.algorithm import read_algorithm
+from mpiddl_extras.rules.checker.check import Conditions
+from mpiddl_extras.rules.checker.errors import RejectedError
+from mpiddl_extras.rules.checker.factors import exact, exact_together
+from mpiddl_extras.rules.checker.forms import DEVIATION, Product, QuadraticForm
+from mpiddl_extras.rules.checker.positivity import Blocks, is_positive_definite
+from mpiddl_extras.rules.commands.prove import verification
+from mpiddl_extras.rules.prover import NoProofError
+from mpiddl_extras.rules.prover.search import best_rate, least_bound, slower_rate
+from mpiddl_extras.rules.prover.template import make_template
+from mpiddl_extras.rules.prover.theorem import Certificate, LinearConvergence, round_down, round_up
+from mpiddl_extras.rules.runs.proof_replay import require_same_as_run
+from mpiddl_extras.rules.runs.prove import prove_rule, question_of
 
 
 def ask(rule, **options):

@@ -8,21 +8,21 @@ from itertools import islice
 import numpy as np
 import pytest
 
-from bench.commands.prove import verification
-from bench.rules.proof_replay import TraceDiffersError, require_same_as_run
-from bench.rules.prove import question_of
-from bench.rules.setting import Setting
 from mpiddl import ConfigurationError, analyse_rule, prove_rule
 from mpiddl.rules import async_momentum, fedbuff, stale_sgd
-from mpiddl.rules.runtime.execution import run_directly
-from mpiddl.rules.runtime.recording import NotTraceable
-from mpiddl.rules.runtime.staleness import StaleReads
-from mpiddl.rules.runtime.worker import Workload
+from mpiddl_extras.rules.checker.algorithm import read_algorithm
+from mpiddl_extras.rules.checker.facts import Knowledge
+from mpiddl_extras.rules.commands.prove import verification
+from mpiddl_extras.rules.prover.search import best_rate, largest_steps
+from mpiddl_extras.rules.runs.proof_replay import TraceDiffersError, require_same_as_run
+from mpiddl_extras.rules.runs.prove import question_of
+from mpiddl_extras.rules.runs.setting import Setting
+from mpiddl_extras.rules.runtime.execution import run_directly
+from mpiddl_extras.rules.runtime.recording import NotTraceable
+from mpiddl_extras.rules.runtime.staleness import StaleReads
+from mpiddl_extras.rules.runtime.worker import Workload
+from mpiddl_extras.rules.worst_case.delays import unstable_step
 from tests.sampling import sweep
-from theory.rules.checker.algorithm import read_algorithm
-from theory.rules.checker.facts import Knowledge
-from theory.rules.prover.search import best_rate, largest_steps
-from theory.rules.worst_case.delays import unstable_step
 
 
 def ask(function, **options):
@@ -103,8 +103,8 @@ def test_too_long_a_delay_is_refused_with_one_that_is_not():
 @pytest.mark.slow
 @pytest.mark.usefixtures("ample_budget")
 def test_nothing_is_predicted_unless_the_limit_is_0(monkeypatch):
-    monkeypatch.setattr("bench.rules.analysis._Study._max_rounds", lambda _: 64)
-    monkeypatch.setattr("bench.rules.analysis._Study._add_limits", lambda _: None)
+    monkeypatch.setattr("mpiddl_extras.rules.runs.analysis._Study._max_rounds", lambda _: 64)
+    monkeypatch.setattr("mpiddl_extras.rules.runs.analysis._Study._add_limits", lambda _: None)
     result = analyse_rule(stale_sgd, "iso", workers=2, steps=8)
     assert "measured only" in result.verdict
     assert "delay varies" in result.formulas.reason

@@ -8,13 +8,13 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.rules.prove import checked_options, question_of
-from bench.rules.setting import Setting
-from bench.rules.worst_problem import worst_case_of
 from mpiddl import rules
-from mpiddl.rules.runtime.execution import run_directly
-from theory.rules.interpreter import execute
-from theory.rules.worst_case import search
+from mpiddl_extras.rules.analysis.interpreter import execute
+from mpiddl_extras.rules.runs.prove import checked_options, question_of
+from mpiddl_extras.rules.runs.setting import Setting
+from mpiddl_extras.rules.runs.worst_problem import worst_case_of
+from mpiddl_extras.rules.runtime.execution import run_directly
+from mpiddl_extras.rules.worst_case import search
 
 MU = 0.1
 

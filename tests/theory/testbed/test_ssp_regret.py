@@ -9,7 +9,7 @@ import pytest
 import sympy as sp
 
 from theory.catalogue import THEOREMS
-from theory.catalogue.ssp_regret import M, N
+from theory.catalogue.others.ssp_regret import M, N
 from theory.symbols import symbol
 from theory.testbed.measured import measure
 from theory.testbed.recursions.events import SPEED_MODELS

@@ -37,7 +37,7 @@ def send(state, v):
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [*compressors, *NESTED, "ef+int8", "diff+sign"])
 def test_a_channel_has_state_if_a_new_one_sends_other_messages(name):
-    from mpiddl.pytorch.saving.statefulness import channel_has_state
+    from mpiddl_extras.pytorch.saving.statefulness import channel_has_state
 
     channel = parse_channel(STAGED.get(name, name))
     vectors = np.random.default_rng(1).normal(size=(8, 60 * 50))

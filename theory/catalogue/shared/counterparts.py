@@ -12,7 +12,7 @@ rho = 1 - gam mu / 2, and let the weights w_t be in proportion to rho^-t and sum
 
 By convexity, that also bounds the gap of the model sum_t w_t v_t. At the tuned step size the noise
 costs sigma2 / (mu n T), up to a logarithm. A bound on the distance, as in
-`theory.catalogue.strongly_convex`, would give L / mu times as much.
+`theory.catalogue.others.strongly_convex`, would give L / mu times as much.
 """
 
 from collections.abc import Callable

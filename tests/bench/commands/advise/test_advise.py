@@ -11,7 +11,16 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from bench.commands.advise.accuracy import (
+from bench.harness.variants import parse_spec
+from bench.perfmodel.cluster import Cluster, FatTree, bundled_clusters, read
+from bench.perfmodel.models import workload
+from mpiddl.comm.simulated import Network
+from mpiddl.errors import ConfigurationError
+from mpiddl.problems import problem
+from mpiddl.recipes import ladder
+from mpiddl.stragglers import parse
+from mpiddl.variant import Variant
+from mpiddl_extras.planning.advise.accuracy import (
     MODEL_ERRORS,
     PREDICTION_ERRORS,
     describe,
@@ -19,25 +28,21 @@ from bench.commands.advise.accuracy import (
     prediction_errors,
     published_errors,
 )
-from bench.commands.advise.advice import Advice
-from bench.commands.advise.changes import upgrades
-from bench.commands.advise.table import show
-from bench.commands.survey.results import PublishedResult
-from bench.harness.variants import parse_spec
-from bench.perfmodel import methods
-from bench.perfmodel.cluster import Cluster, FatTree, bundled_clusters, read
-from bench.perfmodel.collectives import AffineCost
-from bench.perfmodel.methods import Scenario, candidate_compressors
-from bench.perfmodel.models import workload
-from bench.perfmodel.ranking import MODEL_ERROR, Goal, rank_methods
-from bench.perfmodel.rungs import conditions_of
-from bench.perfmodel.waiting import asp_step_time, bsp_step_time, gossip_step_time, ssp_step_time
-from mpiddl.comm.simulated import Network
-from mpiddl.errors import ConfigurationError
-from mpiddl.problems import problem
-from mpiddl.recipes import ladder
-from mpiddl.stragglers import parse
-from mpiddl.variant import Variant
+from mpiddl_extras.planning.advise.advice import Advice
+from mpiddl_extras.planning.advise.changes import upgrades
+from mpiddl_extras.planning.advise.table import show
+from mpiddl_extras.planning.model import methods
+from mpiddl_extras.planning.model.collectives import AffineCost
+from mpiddl_extras.planning.model.methods import Scenario, candidate_compressors
+from mpiddl_extras.planning.model.ranking import MODEL_ERROR, Goal, rank_methods
+from mpiddl_extras.planning.model.rungs import conditions_of
+from mpiddl_extras.planning.model.waiting import (
+    asp_step_time,
+    bsp_step_time,
+    gossip_step_time,
+    ssp_step_time,
+)
+from mpiddl_extras.planning.survey.results import PublishedResult
 from tests.cost import lines_executed
 from theory.communication.cost import scatter_allgather
 

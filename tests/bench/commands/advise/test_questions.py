@@ -8,16 +8,16 @@ from dataclasses import replace
 import pytest
 
 from bench.cli import parse
-from bench.commands.advise.accuracy import describe
-from bench.commands.advise.advice import Advice
-from bench.commands.advise.caveats import PCIE_BANDWIDTH, caveats
-from bench.commands.advise.command import advise, scenario_of
 from bench.perfmodel.cluster import NETWORKS, bundled_clusters, is_file, named_network, read
-from bench.perfmodel.methods import IDENTITY, SCATTER
 from bench.perfmodel.models import MODELS, parameter_count, square_layers, workload
-from bench.perfmodel.ranking import Goal
 from bench.perfmodel.workload import Workload
 from mpiddl.errors import ConfigurationError
+from mpiddl_extras.planning.advise.accuracy import describe
+from mpiddl_extras.planning.advise.advice import Advice
+from mpiddl_extras.planning.advise.caveats import PCIE_BANDWIDTH, caveats
+from mpiddl_extras.planning.advise.command import advise, scenario_of
+from mpiddl_extras.planning.model.methods import IDENTITY, SCATTER
+from mpiddl_extras.planning.model.ranking import Goal
 from tests.sampling import sweep
 
 
@@ -225,7 +225,7 @@ def test_a_model_must_fit_with_the_buffers_of_its_method():
 
 
 def test_the_cost_of_staging_is_the_estimate_of_launch():
-    from mpiddl.launch import staging
+    from mpiddl_extras.launch import staging
 
     assert staging.PCIE_BANDWIDTH == PCIE_BANDWIDTH
     question = "--model 1.3B --compute 0.35 --nodes 1"

@@ -3,11 +3,11 @@
 import pytest
 import sympy as sp
 
-from bench.commands.claim.monomials import COMPLEMENTS, is_bounded_by, monomials_of, p
-from bench.commands.claim.statement import read_claim
-from bench.commands.show import main
 from mpiddl import ConfigurationError
-from theory.questions.summary.orders import sigma
+from mpiddl_extras.claims.monomials import COMPLEMENTS, is_bounded_by, monomials_of, p
+from mpiddl_extras.claims.show import main
+from mpiddl_extras.claims.statement import read_claim
+from theory.rates.orders import sigma
 from theory.symbols import H, T, n
 
 pytestmark = pytest.mark.slow

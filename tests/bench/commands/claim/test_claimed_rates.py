@@ -6,21 +6,21 @@ import shlex
 
 import pytest
 
-from bench.commands.claim import families
-from bench.commands.claim.implying import at_any_step
-from bench.commands.claim.statement import read_claim
-from bench.commands.claim.subjects import STEP_THEN_GOSSIP, SUBJECTS
-from bench.commands.run.rates.methods import METHODS, consensus_step
-from bench.commands.run.rates.nonconvex import AttainedTerm
-from bench.commands.show import main
+from bench.rates.methods import METHODS, consensus_step
 from mpiddl import check_rate
+from mpiddl_extras.claims import families
+from mpiddl_extras.claims.implying import at_any_step
+from mpiddl_extras.claims.nonconvex import AttainedTerm
+from mpiddl_extras.claims.show import main
+from mpiddl_extras.claims.statement import read_claim
+from mpiddl_extras.claims.subjects import STEP_THEN_GOSSIP, SUBJECTS
 from tests.code_blocks import blocks
 from tests.launcher import ROOT
 from theory.catalogue import THEOREMS
-from theory.questions.summary.cells import order_in_class
-from theory.questions.summary.formats import format_terms, typeset_terms
-from theory.questions.summary.orders import at_unit_scales
-from theory.questions.summary.table import CONVEX, NONCONVEX
+from theory.rates.cells import order_in_class
+from theory.rates.formats import format_terms, typeset_terms
+from theory.rates.orders import at_unit_scales
+from theory.rates.table import CONVEX, NONCONVEX
 from theory.symbols import T, tau
 
 pytestmark = pytest.mark.slow

@@ -8,12 +8,12 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.commands.claim import families
-from bench.commands.claim.statement import read_claim
-from bench.commands.run.rates.methods import HardProblem
 from bench.predictions.adapters import order_of
 from bench.predictions.translate import algorithm_of
+from bench.rates.methods import HardProblem
 from mpiddl import ConfigurationError, check_rate
+from mpiddl_extras.claims import families
+from mpiddl_extras.claims.statement import read_claim
 from tests.sampling import sweep
 from theory.curves.hard_function import HardFunction
 from theory.curves.weights import gradient_weights

@@ -6,11 +6,11 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from bench.commands.claim import implying
-from bench.commands.claim.monomials import SIZES
-from bench.commands.claim.statement import read_claim
-from bench.commands.claim.subjects import SUBJECTS
 from mpiddl import ConfigurationError, check_rate
+from mpiddl_extras.claims import implying
+from mpiddl_extras.claims.monomials import SIZES
+from mpiddl_extras.claims.statement import read_claim
+from mpiddl_extras.claims.subjects import SUBJECTS
 from tests.launcher import ROOT
 from theory.symbols import H, T, mu
 

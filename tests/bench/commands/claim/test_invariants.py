@@ -8,12 +8,12 @@ from dataclasses import replace
 import pytest
 import sympy as sp
 
-from bench.commands.claim import families, implying, lower_bounds
-from bench.commands.claim.constants import hidden_constants
-from bench.commands.claim.statement import read_claim
-from bench.commands.claim.subjects import SUBJECTS
 from mpiddl import ConfigurationError, check_rate
-from theory.questions.summary.table import CONVEX, STRONGLY_CONVEX
+from mpiddl_extras.claims import families, implying, lower_bounds
+from mpiddl_extras.claims.constants import hidden_constants
+from mpiddl_extras.claims.statement import read_claim
+from mpiddl_extras.claims.subjects import SUBJECTS
+from theory.rates.table import CONVEX, STRONGLY_CONVEX
 from theory.symbols import T
 
 pytestmark = pytest.mark.slow

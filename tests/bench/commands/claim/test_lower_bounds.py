@@ -3,12 +3,12 @@
 import pytest
 import sympy as sp
 
-from bench.commands.claim import instances, lower_bounds
-from bench.commands.claim.monomials import DISTANCE, p, with_units
-from bench.commands.claim.statement import read_claim
-from bench.commands.claim.subjects import SUBJECTS
 from mpiddl import check_rate
-from theory.questions.summary.orders import GRADIENT_SCALES
+from mpiddl_extras.claims import instances, lower_bounds
+from mpiddl_extras.claims.monomials import DISTANCE, p, with_units
+from mpiddl_extras.claims.statement import read_claim
+from mpiddl_extras.claims.subjects import SUBJECTS
+from theory.rates.orders import GRADIENT_SCALES
 from theory.symbols import H, L, T, mu, n
 
 pytestmark = pytest.mark.slow

@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench.commands.claim import implying
-from bench.commands.claim.statement import read_claim
+from mpiddl_extras.claims import implying
+from mpiddl_extras.claims.statement import read_claim
 
 pytestmark = pytest.mark.slow
 

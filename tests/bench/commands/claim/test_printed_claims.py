@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench.commands.claim.statement import read_claim
 from mpiddl import ConfigurationError, check_rate
+from mpiddl_extras.claims.statement import read_claim
 from theory.symbols import H, T, n
 
 pytestmark = pytest.mark.slow

@@ -10,9 +10,9 @@ from xml.etree import ElementTree
 import numpy as np
 import pytest
 
-from bench.commands.compressors import output as rows_of
-from bench.commands.compressors.costs import RANKS, AveragingCost, measure_average
-from bench.commands.compressors.guarantees import (
+from bench.compare.compressors import output as rows_of
+from bench.compare.compressors.costs import RANKS, AveragingCost, measure_average
+from bench.compare.compressors.guarantees import (
     ENTRIES,
     entropy,
     guarantee_kind,
@@ -21,14 +21,14 @@ from bench.commands.compressors.guarantees import (
     round_trip,
     stated_constant,
 )
-from bench.commands.compressors.output import advice, save
-from bench.commands.compressors.runs import CompressorSweep
-from bench.commands.speed.compressors import typical_specs
+from bench.compare.compressors.output import advice, save
+from bench.compare.compressors.runs import CompressorSweep
 from bench.harness.jobs import Outcome
 from bench.harness.runner import simulate_job
 from bench.harness.variants import DEFAULT_PROBLEMS
 from mpiddl.compression import compressors
 from mpiddl.compression.qsgd import QSGD
+from mpiddl_extras.measuring.speed.compressors import typical_specs
 from theory.communication import cost as costs
 
 TEXTS = ["identity", "sign", "qsgd:1"]

@@ -12,20 +12,26 @@ import numpy as np
 import pytest
 
 from bench.cli import parse
-from bench.commands.links.command import links
-from bench.commands.links.scaling import resources
-from bench.commands.links.scaling.answer import answer
-from bench.commands.links.scaling.cells import make_row, row_lines
-from bench.commands.links.scaling.figure import speedup_figure
-from bench.commands.links.scaling.plan import QUICK_SECONDS, VECTORS, Resources, describe, make_plan
-from bench.harness.schedules import measuring
-from bench.harness.schedules.measuring import TimedRun, backward_times_file, sampled_rounds
-from bench.harness.schedules.methods import METHODS, MODELS, variant_of
 from bench.perfmodel.models import workload
+from bench.schedules import measuring
+from bench.schedules.measuring import TimedRun, backward_times_file, sampled_rounds
+from bench.schedules.methods import METHODS, MODELS, variant_of
 from mpiddl import Network, core
 from mpiddl.comm.simulated import Simulator
 from mpiddl.errors import ConfigurationError
 from mpiddl.train import rank_program
+from mpiddl_extras.measuring.links.command import links
+from mpiddl_extras.measuring.links.scaling import resources
+from mpiddl_extras.measuring.links.scaling.answer import answer
+from mpiddl_extras.measuring.links.scaling.cells import make_row, row_lines
+from mpiddl_extras.measuring.links.scaling.figure import speedup_figure
+from mpiddl_extras.measuring.links.scaling.plan import (
+    QUICK_SECONDS,
+    VECTORS,
+    Resources,
+    describe,
+    make_plan,
+)
 
 BERT_BYTES = workload("bert_base").bytes
 MEMORY = Network(5e-6, 1.5e-10, 1e-10)

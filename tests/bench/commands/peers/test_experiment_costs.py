@@ -4,8 +4,8 @@ import pytest
 
 pytest.importorskip("torch")
 
-from bench.commands.peers import experiment_script as script  # noqa: E402
-from bench.commands.peers.experiments import MAX_ACCURACY_DIFFERENCE  # noqa: E402
+from mpiddl_extras.measuring.peers import experiment_script as script  # noqa: E402
+from mpiddl_extras.measuring.peers.experiments import MAX_ACCURACY_DIFFERENCE  # noqa: E402
 
 pytestmark = pytest.mark.slow
 

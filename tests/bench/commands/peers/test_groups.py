@@ -4,7 +4,7 @@ import pytest
 
 pytest.importorskip("torch")
 
-from bench.commands.peers.groups import LOSS_PART, TIME_PART, Result, rows
+from mpiddl_extras.measuring.peers.groups import LOSS_PART, TIME_PART, Result, rows
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,8 @@ import pytest
 
 pytest.importorskip("torch")
 
-from bench.commands.peers import peaks
-from bench.commands.peers.peaks_script import LAUNCH, Peaks
+from mpiddl_extras.measuring.peers import peaks
+from mpiddl_extras.measuring.peers.peaks_script import LAUNCH, Peaks
 
 RUNG = "adaptive_loco_4"
 

@@ -12,8 +12,8 @@ import pytest
 
 pytest.importorskip("torch")
 
-from bench.commands.peers import command, language_model, memory, slow_link, time_to_target
-from bench.commands.speed.measure import summarize
+from mpiddl_extras.measuring.peers import command, language_model, memory, slow_link, time_to_target
+from mpiddl_extras.measuring.speed.measure import summarize
 
 ONE_RANK = SimpleNamespace(allgather=lambda own: [own])
 LINK = summarize("all-reduce of 4 MB", "Mbit/s", [950.0]), True
@@ -166,7 +166,7 @@ PEAK_WITH_GAPS = """
 import sys
 from contextlib import nullcontext
 from types import SimpleNamespace
-from bench.commands.peers import memory
+from mpiddl_extras.measuring.peers import memory
 from mpiddl.system import malloc
 
 def work():

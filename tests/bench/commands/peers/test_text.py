@@ -6,9 +6,9 @@ import pytest
 
 pytest.importorskip("torch")
 
-from bench.commands.peers import step_costs, text
-from bench.commands.peers.tasks import TASKS
-from bench.commands.peers.text_script import CEILING
+from mpiddl_extras.measuring.peers import step_costs, text
+from mpiddl_extras.measuring.peers.tasks import TASKS
+from mpiddl_extras.measuring.peers.text_script import CEILING
 from tests.launcher import launch, mpirun
 
 LOCAL = text.LOCAL_STEPS
@@ -101,7 +101,7 @@ def test_the_cost_in_steps_compares_equal_losses(monkeypatch):
 
 ON_RANK_0 = """
 import subprocess, sys
-from bench.commands.peers import text
+from mpiddl_extras.measuring.peers import text
 
 def start_a_job(command, env):
     assert not {{"PMI_RANK", "PMIX_RANK", "OMPI_COMM_WORLD_RANK"}} & set(env)

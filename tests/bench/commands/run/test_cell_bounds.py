@@ -6,16 +6,16 @@ from functools import cache
 import numpy as np
 import pytest
 
-from bench.commands.run.rates import bound_runs, bounds, packed_problem, training
-from bench.commands.run.rates.bound_runs import SCALES, simulate_bound_run
-from bench.commands.run.rates.command import plan_row
-from bench.commands.run.rates.experiments import EXPERIMENTS
-from bench.commands.run.rates.iterates import Iterate, Trace, constants_of, error_at, mean_errors
-from bench.commands.run.rates.judging import RowStudy
-from bench.commands.run.rates.methods import METHODS
-from bench.commands.run.rates.packed_problem import BOUND, BOUND_START, Block, PackedProblem
 from bench.output.schema import LOSSES
 from bench.predictions.checks import Status
+from bench.rates import bound_runs, bounds, packed_problem, training
+from bench.rates.bound_runs import SCALES, simulate_bound_run
+from bench.rates.command import plan_row
+from bench.rates.experiments import EXPERIMENTS
+from bench.rates.iterates import Iterate, Trace, constants_of, error_at, mean_errors
+from bench.rates.judging import RowStudy
+from bench.rates.methods import METHODS
+from bench.rates.packed_problem import BOUND, BOUND_START, Block, PackedProblem
 from mpiddl.variant import Variant
 from tests.sampling import sweep
 from theory.catalogue import THEOREMS

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from bench.cli import parse
-from bench.commands.run import command
+from bench.run import command
 
 
 @pytest.mark.parametrize(

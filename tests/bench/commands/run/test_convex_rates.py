@@ -5,18 +5,18 @@ from math import isfinite
 import pytest
 import sympy as sp
 
-from bench.commands.claim.subjects import SUBJECTS
-from bench.commands.run.rates.experiments import EXPERIMENTS
-from bench.commands.run.rates.methods import METHODS
 from bench.predictions.translate import algorithm_of
+from bench.rates.experiments import EXPERIMENTS
+from bench.rates.methods import METHODS
 from mpiddl import theory_of
+from mpiddl_extras.claims.subjects import SUBJECTS
 from theory.catalogue import THEOREMS, families
 from theory.curves.guarantees import select_for_any_order, select_theorem
-from theory.questions.summary.cells import known_constants, order_for_row, order_in_class
-from theory.questions.summary.formats import format_rate, typeset_order
-from theory.questions.summary.methods import LOSSES, TABLE_OF_RATES
-from theory.questions.summary.orders import at_unit_scales, sigma, zeta
-from theory.questions.summary.table import CONVEX, STRONGLY_CONVEX
+from theory.rates.cells import known_constants, order_for_row, order_in_class
+from theory.rates.formats import format_rate, typeset_order
+from theory.rates.methods import LOSSES, TABLE_OF_RATES
+from theory.rates.orders import at_unit_scales, sigma, zeta
+from theory.rates.table import CONVEX, STRONGLY_CONVEX
 from theory.symbols import H, Mw, T, delta, mu, n, pi1, s, tau
 from theory.verify.slopes import MEASURED_BY_THE_BENCH
 

@@ -9,13 +9,13 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from bench.commands.run.curves.terminal import Printer
 from bench.output.bounds import conclusions
 from bench.output.console import Progress
 from bench.output.schema import BoundRecord, BoundTerm
 from bench.perfmodel.cluster import NETWORKS
 from bench.predictions.convergence import limit_at_largest_error
 from bench.predictions.tables import LINEAR_ROWS
+from bench.run.terminal import Printer
 from mpiddl import stragglers
 from tests.bench.tables import table_of
 

@@ -15,14 +15,13 @@ from rich.console import Console
 
 import mpiddl
 from bench import cli
-from bench.commands.run.curves.results import RunOutput
-from bench.commands.run.fastest import runs, setting
-from bench.commands.run.fastest.caption import describe
-from bench.commands.run.fastest.collectives import candidates, with_fastest_collectives
-from bench.commands.run.fastest.command import speedup_table
-from bench.commands.run.fastest.judging import judge_cluster, standings
-from bench.commands.run.fastest.selection import select_setting
-from bench.commands.run.fastest.setting import (
+from bench.fastest import runs, setting
+from bench.fastest.caption import describe
+from bench.fastest.collectives import candidates, with_fastest_collectives
+from bench.fastest.command import speedup_table
+from bench.fastest.judging import judge_cluster, standings
+from bench.fastest.selection import select_setting
+from bench.fastest.setting import (
     BASELINE,
     COSTLY_MESSAGES,
     LOW_BANDWIDTH,
@@ -34,12 +33,13 @@ from bench.commands.run.fastest.setting import (
     Trial,
 )
 from bench.harness.variants import parse_spec
-from bench.html.fastest import section
 from bench.output.console import Progress
 from bench.output.fastest import legend, terminal_table
 from bench.output.files import write
 from bench.output.schema import SpeedupRecord, build
 from bench.perfmodel.cluster import NETWORKS
+from bench.report.fastest import section
+from bench.run.results import RunOutput
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.simulated import SimulatedCommunicator
 from tests.bench.commands.run.test_large_data import checked_row

@@ -8,10 +8,10 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.commands.run.curves.command import _step_size
-from bench.commands.run.curves.judging import RowJudge
-from bench.commands.run.curves.small_step import small_step_notice
-from bench.commands.run.curves.timing import MAX_GRADIENTS, mean_seconds
+from bench.curves.command import _step_size
+from bench.curves.judging import RowJudge
+from bench.curves.small_step import small_step_notice
+from bench.curves.timing import MAX_GRADIENTS, mean_seconds
 from bench.harness.runner import simulate_job
 from bench.harness.variants import parse_spec
 from bench.inputs import datasets
@@ -31,7 +31,7 @@ LABELS = 2 + FEATURES @ [1, -1, 0.5] + RANDOM.normal(size=90)
 @pytest.fixture(autouse=True)
 def fewer_runs(monkeypatch):
     monkeypatch.setattr("bench.predictions.study.MAX_RUNS", 512)
-    monkeypatch.setattr("bench.commands.run.curves.timing.MAX_GRADIENTS", MAX_GRADIENTS // 10)
+    monkeypatch.setattr("bench.curves.timing.MAX_GRADIENTS", MAX_GRADIENTS // 10)
 
 
 def raw_data(label_scale=1.0, column_scale=1.0, loss="least_squares"):
@@ -112,7 +112,7 @@ def test_a_step_size_that_does_not_learn_never_reaches_the_target(step_size):
 @pytest.mark.parametrize("seed", [0, 1000, 2000])
 def test_the_time_of_a_few_steps_is_their_expected_time(seed, monkeypatch):
     row = gossip_row(1)
-    monkeypatch.setattr("bench.commands.run.curves.timing.MAX_GRADIENTS", MAX_GRADIENTS)
+    monkeypatch.setattr("bench.curves.timing.MAX_GRADIENTS", MAX_GRADIENTS)
     table = replace(row.table, compute_times=replace(row.table.compute_times, seed=seed))
     slower_of_two = 1e-3 * (1 + erf(1 / 2))  # of log-normal times with sigma = 1
     seconds = mean_seconds(table, row.outcome.job, row.study, point=3)

@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.commands.run.curves.rows import CheckedRow
-from bench.commands.run.curves.small_step import _larger_step_advice, small_step_notice
+from bench.curves.rows import CheckedRow
+from bench.curves.small_step import _larger_step_advice, small_step_notice
 from bench.harness.jobs import Outcome
 from bench.harness.variants import parse_spec
 from bench.inputs import datasets, memory
@@ -17,10 +17,10 @@ from bench.predictions.planning import baseline, variant_plan
 from bench.predictions.study import MonteCarloSampler, run_study
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import logistic, minimum
+from mpiddl_extras.rules.analysis.task import Task
 from tests.bench.tables import table_of
 from theory.curves import objective
 from theory.curves.sparse_rows import SparseRows
-from theory.rules.task import Task
 
 
 def test_a_file_that_no_rank_can_hold_is_refused_before_it_is_dense(tmp_path, monkeypatch):

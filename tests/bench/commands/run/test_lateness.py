@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from bench.commands.run.curves.lateness import rounds_late
+from bench.curves.lateness import rounds_late
 from bench.harness.runner import simulate_job
 from bench.harness.variants import parse_spec
 from bench.predictions.tables import require_suitable_default

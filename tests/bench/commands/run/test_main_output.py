@@ -9,15 +9,8 @@ import pytest
 from rich.console import Console
 
 from bench import cli
-from bench.commands.run.curves.results import RunOutput
-from bench.commands.run.rates.cells import proved_term
-from bench.commands.run.rates.experiments import MPI_ROW
-from bench.commands.run.rates.methods import METHODS
 from bench.harness.answers import QUESTIONS
 from bench.harness.targets import Target
-from bench.html import checks
-from bench.html import rates as rates_section
-from bench.html.results import ResultFolder, read
 from bench.output.better_rates import listed_as_better
 from bench.output.rates import UNMEASURED
 from bench.output.schema import (
@@ -34,12 +27,19 @@ from bench.perfmodel.cluster import NETWORKS
 from bench.predictions.checks import Check, Status
 from bench.predictions.table_rows import table_row
 from bench.predictions.tables import default_specs
-from bench.rules.lookup.matching import described_algorithm
+from bench.rates.cells import proved_term
+from bench.rates.experiments import MPI_ROW
+from bench.rates.methods import METHODS
+from bench.report import checks
+from bench.report import rates as rates_section
+from bench.report.results import ResultFolder, read
+from bench.run.results import RunOutput
 from mpiddl import stragglers
+from mpiddl_extras.rules.runs.lookup.matching import described_algorithm
 from tests.bench.commands.run.test_large_data import checked_row
 from tests.bench.tables import table_of
 from tests.released.samples import unpack
-from theory.questions.summary.cells import order_of_cell
+from theory.rates.cells import order_of_cell
 
 pytestmark = pytest.mark.slow
 # Two lines precede all results. A full run has more winners to name than the stored, quick one.

@@ -5,11 +5,13 @@ from itertools import pairwise
 import numpy as np
 import pytest
 
-from bench.commands.run.rates.command import plan_row
-from bench.commands.run.rates.errors import errors_of
-from bench.commands.run.rates.experiments import EXPERIMENTS, on_ranks
-from bench.commands.run.rates.methods import METHODS
-from bench.commands.run.rates.packed_problem import (
+from bench.output.schema import CONVEX, LOSSES, NONCONVEX, STRONGLY_CONVEX
+from bench.predictions.translate import algorithm_of
+from bench.rates.command import plan_row
+from bench.rates.errors import errors_of
+from bench.rates.experiments import EXPERIMENTS, on_ranks
+from bench.rates.methods import METHODS
+from bench.rates.packed_problem import (
     DRIFT,
     NOISE,
     SMALL_CURVATURE,
@@ -18,9 +20,7 @@ from bench.commands.run.rates.packed_problem import (
     PackedProblem,
     worker_noise,
 )
-from bench.commands.run.rates.training import library_run
-from bench.output.schema import CONVEX, LOSSES, NONCONVEX, STRONGLY_CONVEX
-from bench.predictions.translate import algorithm_of
+from bench.rates.training import library_run
 from mpiddl import simulate
 from mpiddl.train import Run
 from theory.catalogue import THEOREMS

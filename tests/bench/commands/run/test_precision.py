@@ -6,10 +6,10 @@ from io import StringIO
 import pytest
 from rich.console import Console
 
-from bench.commands.run.curves.short_output import ShortPrinter
-from bench.commands.run.curves.terminal import Printer
 from bench.predictions.adapters import ExternalCompressor
 from bench.predictions.checks import Status
+from bench.run.short_output import ShortPrinter
+from bench.run.terminal import Printer
 from tests.bench.commands.run.test_invariance import judged, raw_data
 
 pytestmark = pytest.mark.slow

@@ -12,16 +12,16 @@ from types import CodeType
 
 import pytest
 
-from bench.commands.run.rates import packed_problem
-from bench.commands.run.rates.command import measure_without_mpi, plan_row
-from bench.commands.run.rates.experiments import EXPERIMENTS
-from bench.commands.run.rates.methods import LIBRARY_STEPS, METHODS
-from bench.commands.run.rates.recursions import check_library
-from bench.commands.run.rates.training import simulate_training
-from bench.mutants.catalogue import MUTANTS
-from bench.mutants.mutant import Mutant
 from bench.output import rates
 from bench.predictions.checks import Status
+from bench.rates import packed_problem
+from bench.rates.command import measure_without_mpi, plan_row
+from bench.rates.experiments import EXPERIMENTS
+from bench.rates.methods import LIBRARY_STEPS, METHODS
+from bench.rates.recursions import check_library
+from bench.rates.training import simulate_training
+from tests.mutants.catalogue import MUTANTS
+from tests.mutants.mutant import Mutant
 
 pytestmark = pytest.mark.slow
 

@@ -8,13 +8,13 @@ import numpy as np
 import pytest
 
 from bench.cli import parse
-from bench.commands.run.variant_rates.runs import TURN_ROUNDS, Outcome, library_run, run_trial
-from bench.commands.run.variant_rates.study import VariantStudy
 from bench.harness.variants import parse_spec
-from bench.html import results, write_report
-from bench.html.variant_rates import picture
 from bench.output.files import write
 from bench.output.variant_rates import STALL_POWER, Point, VariantRates, notes, summary, table_rows
+from bench.rates.of_variants.runs import TURN_ROUNDS, Outcome, library_run, run_trial
+from bench.rates.of_variants.study import VariantStudy
+from bench.report import results, write_report
+from bench.report.variant_rates import picture
 from mpiddl.errors import ConfigurationError
 from tests.launcher import launch_commands
 from tests.released.samples import unpack

@@ -9,9 +9,21 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bench.commands.survey import results
-from bench.commands.survey.fit import MODELS, NETWORKS, PARAMETERS, Fit, fit, robust_least_squares
-from bench.commands.survey.methods import (
+from bench.perfmodel.models import workload
+from bench.perfmodel.step import ServerPipeline, predict_step
+from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
+from mpiddl.errors import ConfigurationError
+from mpiddl.schedule import schedules
+from mpiddl_extras.planning.survey import results
+from mpiddl_extras.planning.survey.fit import (
+    MODELS,
+    NETWORKS,
+    PARAMETERS,
+    Fit,
+    fit,
+    robust_least_squares,
+)
+from mpiddl_extras.planning.survey.methods import (
     ETHERNET,
     METHODS,
     NIC_BYTE_SECONDS,
@@ -21,19 +33,14 @@ from bench.commands.survey.methods import (
     simulate,
     step_seconds,
 )
-from bench.commands.survey.results import (
+from mpiddl_extras.planning.survey.results import (
     findings,
     held_out,
     linear_scaling,
     published_results,
     score,
 )
-from bench.commands.survey.table import calibration_table, find_mislabelled, read
-from bench.perfmodel.models import workload
-from bench.perfmodel.step import ServerPipeline, predict_step
-from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
-from mpiddl.errors import ConfigurationError
-from mpiddl.schedule import schedules
+from mpiddl_extras.planning.survey.table import calibration_table, find_mislabelled, read
 
 PLAIN = ClusterCosts(
     gpus=4, startup=0.0, local_latency=0.0, hop_latency=0.0, bus_beta=0.0, host_bus_beta=0.0,

@@ -6,7 +6,7 @@ import tarfile
 import pytest
 
 from bench.cli import parse
-from bench.commands.sweep import command, plots
+from bench.compare.sweep import command, plots
 from bench.harness.root import single_process
 from bench.output.schema import SweepRecord, build
 from tests.launcher import ROOT

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.commands.sweep.costs import cost_to_target, score_rounds, simulate_with_fine_curve
+from bench.compare.sweep.costs import cost_to_target, score_rounds, simulate_with_fine_curve
 from bench.harness.jobs import Job
 from bench.harness.runner import simulate_job
 from mpiddl.problems.network import NeuralNetwork

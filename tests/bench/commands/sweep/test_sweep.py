@@ -14,9 +14,9 @@ import pytest
 
 import mpiddl
 from bench.cli import parse
-from bench.commands.sweep import plots, sources, store
-from bench.commands.sweep.migrate import upgrade
-from bench.commands.sweep.sources import code_digest
+from bench.compare.sweep import plots, sources, store
+from bench.compare.sweep.migrate import upgrade
+from bench.compare.sweep.sources import code_digest
 from bench.output.schema import StoredRun, SweepRow
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim.sgd import SGD

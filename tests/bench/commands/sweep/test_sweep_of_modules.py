@@ -177,7 +177,7 @@ def test_the_example_learns_and_ranks_must_have_the_same_data(tmp_path):
     ]
     prelude = (
         f"import os; os.environ['MPIDDL_FASHION_MNIST'] = {str(tmp_path)!r}\n"
-        "from bench.commands.sweep import plots; plots.can_draw = lambda: False\n"
+        "from bench.compare.sweep import plots; plots.can_draw = lambda: False\n"
     )
     alike, different = launch_commands(2, commands, prelude)
     assert alike.code == 0, alike.all
@@ -286,7 +286,7 @@ def test_an_edit_that_acts_only_at_a_large_step_size_is_noticed(sweep_with, monk
         def clipped(outputs, targets):
             return (outputs.clamp(-limit, limit) - targets).square().mean()
 
-        monkeypatch.setattr("bench.commands.sweep.store.code_digest", lambda _: str(limit))
+        monkeypatch.setattr("bench.compare.sweep.store.code_digest", lambda _: str(limit))
         summary, _ = sweep_with(partial(regression, loss=clipped), "--sharding=iid", "--grid=0.5,9")
         return summary.rows[0].trials[-1]
 

@@ -69,7 +69,7 @@ def test_the_tasks_of_a_job_array_are_merged(sweep_with):
 def test_all_ranks_continue_the_same_lineage(tmp_path, plugin):
     command = ["sweep", *SMALL, *BSP, *OPTIONS, *plugin, "--out", str(tmp_path)]
     prelude = (
-        "from bench.commands.sweep import plots; plots.can_draw = lambda: False\n"
+        "from bench.compare.sweep import plots; plots.can_draw = lambda: False\n"
         "from bench.inputs import plugins; plugins.load = lambda *_: None\n"
     )
     jobs = launch_commands(2, [[*command, "--seeds=1"], command], prelude)

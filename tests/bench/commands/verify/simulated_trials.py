@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 from itertools import count
 
-from bench.commands.verify import execution
-from bench.commands.verify.judging import judge_run
-from bench.commands.verify.runs import build
-from bench.commands.verify.selection import shortened, trial_specs
 from bench.harness.jobs import Job
+from bench.verify import execution
+from bench.verify.judging import judge_run
+from bench.verify.runs import build
+from bench.verify.selection import shortened, trial_specs
 from theory.verify.report import TrialResult
 from theory.verify.suite import TRIALS
 

@@ -13,16 +13,16 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from bench.commands.verify import _read, execution
-from bench.commands.verify.caching import with_cached_decoding
-from bench.commands.verify.judging import judge_recursion, relative_errors
-from bench.commands.verify.report import TheoremRow, report, table
-from bench.commands.verify.runs import build, to_trajectory
-from bench.commands.verify.selection import SHORT_ROUNDS, select, shortened
-from bench.commands.verify.spec import TrialSpec
-from bench.commands.verify.stacking import separable
-from bench.commands.verify.summary import trial_counts
 from bench.harness.jobs import Job, timing_dependent
+from bench.verify import _read, execution
+from bench.verify.caching import with_cached_decoding
+from bench.verify.judging import judge_recursion, relative_errors
+from bench.verify.report import TheoremRow, report, table
+from bench.verify.runs import build, to_trajectory
+from bench.verify.selection import SHORT_ROUNDS, select, shortened
+from bench.verify.spec import TrialSpec
+from bench.verify.stacking import separable
+from bench.verify.summary import trial_counts
 from mpiddl.architecture import pairwise
 from mpiddl.compression import MessageKey, coding
 from mpiddl.compression.error_feedback import ErrorFeedback

@@ -10,11 +10,12 @@ from types import SimpleNamespace
 import pytest
 from rich.console import Console
 
-from bench import verify_theory
 from bench.cli import parse
-from bench.commands.verify import overview, quadratics, report
-from bench.commands.verify.judging import LibraryResult
+from bench.verify import __main__ as verify_theory
+from bench.verify import overview, report
+from bench.verify.judging import LibraryResult
 from mpiddl.errors import ConfigurationError
+from mpiddl_extras.rules.commands.prove import quadratics
 from theory.catalogue import THEOREMS
 from theory.testbed.measured import CheckResult
 from theory.verify import command

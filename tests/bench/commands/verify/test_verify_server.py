@@ -8,10 +8,10 @@ from math import inf
 import numpy as np
 import pytest
 
-from bench.commands.verify import server
-from bench.commands.verify.runs import build, to_trajectory
-from bench.commands.verify.selection import shortened, trial_specs
 from bench.harness.jobs import Job
+from bench.verify import server
+from bench.verify.runs import build, to_trajectory
+from bench.verify.selection import shortened, trial_specs
 from mpiddl.architecture.server import AsyncServer
 from mpiddl.errors import ConfigurationError
 from tests.bench.commands.verify.simulated_trials import failed, first, library_result

@@ -24,7 +24,7 @@ run_tasks(Console(), dict.fromkeys("ab", partial(exec, {ENDLESS!r})))
 """
 IN_JOB = """
 import sys
-from bench.verify_theory import _running
+from bench.verify.__main__ import _running
 with _running([sys.executable, "-c", "import signal; signal.pause()"]):
     print("started", flush=True)
 """

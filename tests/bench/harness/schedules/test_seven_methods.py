@@ -8,17 +8,18 @@ from functools import cache
 import pytest
 from rich.console import Console
 
-from bench.commands.run.schedules import LINK, QUICK_WORKERS, WORKERS, simulations
-from bench.harness.schedules import measuring
-from bench.harness.schedules.measuring import TimedRun, judge, simulate_method
-from bench.harness.schedules.methods import METHODS, Setting, columns
-from bench.harness.schedules.prediction import predicted_seconds
-from bench.harness.schedules.table import ScheduleRecord, print_schedules
-from bench.html.schedules import section
-from bench.mutants.catalogue import MUTANTS
+from bench.harness.timelines.table import ScheduleRecord, print_schedules
 from bench.output.schema import build
-from mpiddl import Network, core, priority, train
+from bench.report.schedules import section
+from bench.schedules import measuring
+from bench.schedules.command import LINK, QUICK_WORKERS, WORKERS, simulations
+from bench.schedules.measuring import TimedRun, judge, simulate_method
+from bench.schedules.methods import METHODS, Setting, columns
+from bench.schedules.prediction import predicted_seconds
+from mpiddl import Network, core, train
+from mpiddl.schedule import priority
 from tests.launcher import ROOT
+from tests.mutants.catalogue import MUTANTS
 from tests.sampling import sweep
 
 pytestmark = pytest.mark.slow

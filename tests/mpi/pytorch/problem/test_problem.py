@@ -54,9 +54,9 @@ def test_different_initial_parameters_are_rejected(comm):
 def test_training_matches_distributed_data_parallel(comm):
     if comm.size != 2:
         pytest.skip("two ranks cover this test")
-    from bench.commands.peers.models import MODELS
-    from bench.commands.peers.ours import final_loss
-    from bench.commands.peers.theirs import DDPTrainer, gloo
+    from mpiddl_extras.measuring.peers.models import MODELS
+    from mpiddl_extras.measuring.peers.ours import final_loss
+    from mpiddl_extras.measuring.peers.theirs import DDPTrainer, gloo
 
     with gloo(comm):
         for model in MODELS:

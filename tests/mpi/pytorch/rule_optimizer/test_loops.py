@@ -13,12 +13,12 @@ import pytest
 import mpiddl
 from mpiddl import rules
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.rules.runtime import messages, unsent
+from mpiddl_extras.rules.runtime import messages, unsent
 
 torch = pytest.importorskip("torch")
 nn = torch.nn
 RuleOptimizer = mpiddl.pytorch.RuleOptimizer
-seeds = mpiddl.pytorch.rule_optimizer.seeds
+seeds = mpiddl_extras.pytorch.rule_optimizer.seeds
 pytestmark = [
     pytest.mark.mpi(min_size=2),
     pytest.mark.enough(3),
@@ -204,7 +204,7 @@ def test_layers_are_not_compared_in_pairs(compressor, comm, monkeypatch):
     monkeypatch.setattr(unsent, "factor_of", partial(counted, unsent.factor_of))
     monkeypatch.setattr(np, "shares_memory", partial(counted, np.shares_memory))
     monkeypatch.setattr(messages, "_encode_exactly", None)  # every message must be found
-    monkeypatch.setattr("mpiddl.rules.runtime.worker.MAX_UNSENT_BYTES", 0)
+    monkeypatch.setattr("mpiddl_extras.rules.runtime.worker.MAX_UNSENT_BYTES", 0)
 
     torch.manual_seed(comm.rank)
     model = nn.ParameterList(torch.randn(64) for _ in range(300))
@@ -374,7 +374,7 @@ def test_training_without_the_saved_frozen_parameters_is_refused_on_all_ranks(co
 
 def test_a_save_reads_a_frozen_parameter_only_after_a_change(monkeypatch):
     sizes = []
-    name = "mpiddl.pytorch.rule_optimizer.frozen.tensor_checksum"
+    name = "mpiddl_extras.pytorch.rule_optimizer.frozen.tensor_checksum"
     monkeypatch.setattr(name, lambda tensor: sizes.append(tensor.numel()))
     model = Network()
     model.table = nn.Parameter(torch.zeros(100, 100), requires_grad=False)

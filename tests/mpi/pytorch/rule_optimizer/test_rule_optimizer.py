@@ -15,9 +15,9 @@ import pytest
 import mpiddl
 from mpiddl import rules
 from mpiddl.errors import CheckpointError, ConfigurationError, Diverged, PeerFailed
-from mpiddl.rules.runtime.execution import Processes, UserRule, run_directly
-from mpiddl.rules.runtime.names import SHIPPED, Graphs
-from mpiddl.rules.runtime.worker import Workload
+from mpiddl_extras.rules.runtime.execution import Processes, UserRule, run_directly
+from mpiddl_extras.rules.runtime.names import SHIPPED, Graphs
+from mpiddl_extras.rules.runtime.worker import Workload
 
 torch = pytest.importorskip("torch")
 nn = torch.nn
@@ -158,7 +158,7 @@ def test_a_rule_equals_the_run_of_the_bench_and_resumes_bitwise(name, comm):
 
 @pytest.mark.parametrize(("name", "kind", "width"), [("sgd", "SGD", 400), ("adamw", "AdamW", 6)])
 def test_a_synchronous_rule_equals_ddp_with_a_scheduler_and_accumulation(name, kind, width, comm):
-    from bench.commands.peers.theirs import gloo
+    from mpiddl_extras.measuring.peers.theirs import gloo
 
     def train(model, optimizer):
         scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.8)
@@ -396,7 +396,7 @@ def test_kept_losses_evaluations_and_undone_steps_do_not_count_as_early_uses(com
 
 
 def test_ddp_is_refused_whichever_module_the_optimizer_gets(comm):
-    from bench.commands.peers.theirs import gloo
+    from mpiddl_extras.measuring.peers.theirs import gloo
 
     with gloo(comm):
         wrapped = nn.parallel.DistributedDataParallel(network())
@@ -485,7 +485,7 @@ def hasattr_and_zero(worker, state, lr):
     ],
 )
 def test_what_cannot_be_trained_is_refused(arguments, cause, monkeypatch):
-    monkeypatch.setattr("mpiddl.rules.runtime.session.MAX_IDLE_ROUNDS", 3)
+    monkeypatch.setattr("mpiddl_extras.rules.runtime.session.MAX_IDLE_ROUNDS", 3)
     model = network()
     with pytest.raises(ConfigurationError, match=cause):
         take_steps(model, RuleOptimizer(**{"model": model, "rule": "sgd", "lr": LR} | arguments), 3)

@@ -13,8 +13,9 @@ from torch.nn.functional import cross_entropy
 from torch.utils.data import DataLoader, TensorDataset
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.pytorch import TorchProblem, internals
-from mpiddl.pytorch.problem.accuracy import rewards_labels
+from mpiddl.pytorch import TorchProblem
+from mpiddl_extras.pytorch import internals
+from mpiddl_extras.pytorch.problem.accuracy import rewards_labels
 
 TOKENS = torch.tensor([[1, 2, 0, 0], [2, 1, 1, 0], [1, 0, 0, 0]])
 SCORES = torch.eye(3)[[1, 1, 2]]  # right for every token but the padding, 0

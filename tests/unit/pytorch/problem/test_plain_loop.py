@@ -31,7 +31,7 @@ from torch.utils import data  # noqa: E402
 from torch.utils.checkpoint import checkpoint  # noqa: E402
 
 from mpiddl.pytorch import TorchProblem  # noqa: E402
-from mpiddl.pytorch.problem.seeding import seeded  # noqa: E402
+from mpiddl_extras.pytorch.problem.seeding import seeded  # noqa: E402
 
 pytestmark = [
     pytest.mark.slow,

@@ -8,7 +8,7 @@ torch = pytest.importorskip("torch")
 @pytest.mark.parametrize("shape", [(), (40, 30)])
 @pytest.mark.parametrize("dtype", ["float32", "bfloat16", "int8"])
 def test_a_checksum_follows_the_values(shape, dtype):
-    from mpiddl.pytorch.rule_optimizer.frozen import FrozenParameters
+    from mpiddl_extras.pytorch.rule_optimizer.frozen import FrozenParameters
 
     model = torch.nn.Linear(1, 1)
     values = torch.ones(shape, dtype=getattr(torch, dtype)).t()

@@ -8,12 +8,18 @@ import numpy as np
 import pytest
 from scipy.stats import chi2
 
-from bench.commands.run.bounds import judging, runs
-from bench.commands.run.bounds.proving import predict
-from bench.commands.run.bounds.runs import errors_of_run, rule_of
-from bench.commands.run.bounds.setting import CONTROLS, LONG_DELAYS, MPI_STEPS, PERIODS, STEPS
-from bench.html import write_report
+from bench.report import write_report
 from mpiddl.rules import survey
+from mpiddl_extras.rules.commands.bounds import judging, runs
+from mpiddl_extras.rules.commands.bounds.proving import predict
+from mpiddl_extras.rules.commands.bounds.runs import errors_of_run, rule_of
+from mpiddl_extras.rules.commands.bounds.setting import (
+    CONTROLS,
+    LONG_DELAYS,
+    MPI_STEPS,
+    PERIODS,
+    STEPS,
+)
 
 OF_VERSION_0_6 = {
     "rule": "sgd",

@@ -1,8 +1,0 @@
-"""The command `rule`. `bench.rules` does its work.
-
-| module       | content                                   |
-|--------------|-------------------------------------------|
-| `command`    | the sequence of work on all ranks         |
-| `output`     | the terminal, the JSON file and report    |
-| `incomplete` | what is saved before all rules have ended |
-"""

@@ -1,0 +1,1 @@
+"""Compare variants and compressors: `sweep`, `cells`, `compressors`, `edges`."""

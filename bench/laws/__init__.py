@@ -1,0 +1,1 @@
+"""Do runs follow the scaling laws? `--only laws`."""

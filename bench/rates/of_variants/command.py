@@ -1,0 +1,99 @@
+"""Measure the rates of users' variants. Rank 0 plans, prints and saves; all ranks simulate."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from bench.harness.header import print_header
+from bench.harness.pool import rank_pool
+from bench.harness.root import from_root, require_folder
+from bench.harness.variants import Count
+from bench.options import Options
+from bench.output import variant_rates as output
+from bench.output.console import Progress
+from bench.output.files import write, write_text
+from bench.output.ownership import PANELS, VARIANT_RATES
+from bench.output.variant_rates import VARIANT_RATES_FILE, VariantRates
+from bench.rates.of_variants.runs import run_trial
+from bench.rates.of_variants.study import VariantStudy
+from mpiddl.errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from rich.console import Console
+
+    from mpiddl.comm.mpi import MPICommunicator
+
+STEPS = Count(default=2048, quick=512)
+PICTURE_FILE = "variant_rates.svg"
+
+
+def measure_variants(
+    comm: MPICommunicator,
+    options: Options,
+    with_folder: Callable[[MPICommunicator, Options, Console | None], Options],
+) -> None:
+    """Print and save the rates of each --variant; collective."""
+    studies = from_root(comm, partial(_plan, options))
+    require_folder(comm, options.out, {VARIANT_RATES_FILE: VARIANT_RATES, PICTURE_FILE: PANELS})
+    from_root(comm, partial(_saved_records, options.out))  # refuses a damaged file before training
+
+    console, _ = print_header(comm, verbose=False)
+    folder = with_folder(comm, options, console).out
+    with rank_pool(comm, run_trial) as pool, Progress(console) as progress:
+        if console is None:
+            return
+        say = partial(console.print, markup=False, soft_wrap=True)
+        say(f"\n{output.LEGEND}")
+
+        files = []
+        for study in studies:
+            say()
+            progress.stage(f"simulating {study.spec.short_text}", len(study.trials))
+            outcomes = {}
+            for trial, outcome in zip(study.trials, pool.map(study.trials), strict=True):
+                outcomes[trial] = outcome
+                progress.advance()
+                progress.estimate()
+            record = study.record(outcomes)
+
+            if folder is not None:
+                files = _save(folder, record)
+            progress.clear()
+            output.print_rates(console, record)
+
+        if files:
+            say(f"\nwritten: {', '.join(map(str, files))}")
+
+
+def _plan(options: Options) -> list[VariantStudy]:
+    steps = options.steps or STEPS[options.quick]
+    workers = options.simulated_workers
+    return [VariantStudy(spec, steps, options.seed, workers) for spec in options.variant_specs]
+
+
+def _saved_records(folder: Path | None) -> list[VariantRates]:
+    from bench.report.results import read_variant_rates  # rank 0 only
+
+    try:
+        return [] if folder is None else read_variant_rates(folder)
+    except ConfigurationError as error:
+        raise ConfigurationError(f"{error}, without that file or with another --out") from None
+
+
+def _save(folder: Path, record: VariantRates) -> list[Path]:
+    """Add `record` to the folder, in place of an earlier one of the same run; return the files."""
+    from bench.report.pictures import can_draw
+    from bench.report.variant_rates import picture
+
+    by_run = {one.run: one for one in [*_saved_records(folder), record]}
+    records = [*by_run.values()]
+    write(folder / VARIANT_RATES_FILE, [asdict(one) for one in records])
+    if not can_draw():
+        return [folder / VARIANT_RATES_FILE]
+
+    write_text(folder / PICTURE_FILE, picture(records))
+    return [folder / VARIANT_RATES_FILE, folder / PICTURE_FILE]

@@ -1,0 +1,350 @@
+"""The `run` command: curves checked against theory, or with --full tuned variants and claims.
+
+`_curves` is the default run, which `mpirun -np 32 python -m mpiddl.bench` starts, and `_full` is
+the other one. Every rank executes them. Only rank 0 has a console, so only it prints and saves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from time import perf_counter
+from typing import TYPE_CHECKING, Any
+
+from bench.claims import ClaimBudget, claims, verdicts
+from bench.curves.command import (
+    Row,
+    introduction,
+    measure_laws,
+    select_rows,
+    train_rows,
+)
+from bench.fastest.command import measure_speedups, requested_setting
+from bench.harness import variants
+from bench.harness.device import require_device
+from bench.harness.families import MEANING_OF_HOLDS
+from bench.harness.header import peak_memory_mb, print_header
+from bench.harness.jobs import Job, Outcomes, validate_jobs
+from bench.harness.network import on_hosts, resolve_network
+from bench.harness.pool import rank_pool
+from bench.harness.root import communicator, exclusive_folder, from_root
+from bench.harness.runner import JobRunner
+from bench.harness.sweep import StepSizes, TableSettings, TunedTable, cached_problem, round_up
+from bench.harness.timelines import timelines
+from bench.harness.variants import DEFAULT_PROBLEMS, FULL_SEEDS, FULL_STEPS, VariantSpec
+from bench.options import Options
+from bench.output.console import Progress, open_console
+from bench.output.files import new_folder
+from bench.perfmodel.cluster import NamedNetwork
+from bench.perfmodel.machine import gradient_seconds
+from bench.predictions.tables import ProblemTable
+from bench.rates.command import measure_rates
+from bench.run.replacing import check_run_folder
+from bench.schedules.command import measure_schedules
+from mpiddl.errors import ConfigurationError
+from mpiddl_extras.rules.commands.bounds import command as bounds
+from mpiddl_extras.rules.commands.bounds.setting import PROBLEM
+
+if TYPE_CHECKING:
+    from bench.compare.cells.runs import CellSweep
+    from bench.report.markup import Markup
+    from bench.report.pictures import Drawing
+    from bench.run.report import Report
+    from bench.run.results import RunOutput
+    from mpiddl.comm.mpi import MPICommunicator
+
+MEASURE_ON_HOSTS = (
+    "This job's step times are simulated. To measure them on these hosts, launch "
+    "python -m mpiddl bench links --only scaling"
+)
+
+
+def _tables(
+    comm: MPICommunicator, options: Options, network: NamedNetwork
+) -> tuple[list[TunedTable], list[tuple[VariantSpec, str]]]:
+    """Return the tables, and the default variants that cannot be run here; collective."""
+    tables = list[TunedTable]()
+    left_out = dict[VariantSpec, str]()
+    for name in options.problems or DEFAULT_PROBLEMS:
+        instance = cached_problem(name, comm.size, options.seed)
+        require_device(comm, options.device, instance)
+        compute = options.compute
+        if compute is None:
+            compute = from_root(comm, partial(gradient_seconds, instance))
+
+        seeds = FULL_SEEDS[options.quick]
+        settings = TableSettings(comm.size, options.seed, seeds, network.network, compute)
+        grid = options.grid or variants.step_size_grid(instance, options.quick)
+
+        # A variant that cannot run is an error if the user asked for it, and is otherwise left out.
+        resolve = partial(variants.resolve_auto_density, options.variant_specs, instance, compute)
+        requested = from_root(comm, partial(resolve, network.network))
+        candidates = requested or variants.full_specs(name, options.quick)
+        reasons = dict(TunedTable(name, candidates, 1, grid, settings).unsupported())
+        for spec, reason in reasons.items():
+            if spec in requested:
+                raise ConfigurationError(reason)
+        left_out |= reasons
+
+        specs = [spec for spec in candidates if spec not in reasons]
+        steps = round_up(options.steps or FULL_STEPS[options.quick], specs)
+        tables.append(TunedTable(name, specs, steps, grid, settings))
+    return tables, list(left_out.items())
+
+
+def _memory(comm: MPICommunicator) -> dict[str, Any]:
+    """Return on rank 0 its peak memory and the largest of the other ranks; collective."""
+    peaks = comm.gather(peak_memory_mb())
+    if peaks is None:
+        return {}
+    return {"peak_mb": {"rank 0": peaks[0], "others": max(peaks[1:], default=0.0)}}
+
+
+def _cells(options: Options, network: NamedNetwork) -> CellSweep | None:
+    """Return the synchronization x architecture sweep; None with --quick, --variant, --problem."""
+    if not options.compares_cells:
+        return None
+    from bench.compare.cells.runs import CellSettings, CellSweep  # only --full needs them
+
+    return CellSweep(CellSettings(network.network, seed=options.seed))
+
+
+def with_folder(comm: MPICommunicator, options: Options, console: Any) -> Options:
+    """Return the options with a new folder under out/, unless they name one; collective."""
+
+    def create() -> Path | None:
+        try:
+            return new_folder(Path("out"))
+        except OSError as error:
+            notice = f"notice: out/ cannot be written ({error.strerror}); results are not saved"
+            console.print(f"{notice} without --out DIR", markup=False)
+            return None
+
+    if options.out is not None or not options.save:
+        return options
+    return replace(options, out=from_root(comm, create))
+
+
+def _claim_jobs(options: Options, budget: ClaimBudget) -> list[Job]:
+    """Return the claims' validated jobs; this takes seconds, so check the variants first."""
+    jobs = [job for name in options.claim_names for job in claims[name].jobs(budget)]
+    validate_jobs(jobs)
+    return jobs
+
+
+def _draw(drawing: Drawing) -> Markup:
+    return drawing()
+
+
+@contextmanager
+def _part(name: str, runner: JobRunner, results: RunOutput | None) -> Iterator[None]:
+    """Put a part of the run between its question and its answer, and record how long it takes."""
+    if results is not None:
+        results.ask(name)
+
+    began = perf_counter()
+    yield
+    stage = "rows" if name == "curves" else name  # its key in machine.json
+    runner.seconds[stage] = perf_counter() - began
+
+    runner.progress.clear()
+    if results is not None:
+        results.answer(name)
+
+
+def _law_tables(
+    comm: MPICommunicator, options: Options, network: NamedNetwork, rows: list[Row]
+) -> list[ProblemTable]:
+    """Return the linear problems of `rows`, or of the rows that are left out; collective."""
+    if not rows:
+        rows, _ = select_rows(comm, replace(options, variant_specs=()), network)
+    tables = [*dict.fromkeys(table for table, _ in rows if table.is_linear)]
+    if not tables and "laws" in options.only:
+        raise ConfigurationError(
+            f"the laws are measured on linear models: use --problem {PROBLEM}, or a data file"
+        )
+    return tables
+
+
+def _curves(
+    comm: MPICommunicator, options: Options, network: NamedNetwork, budget: ClaimBudget
+) -> int:
+    """Make the tables of the default run; return the exit code on rank 0."""
+    parts = options.run_parts
+    trains_rows = "curves" in parts
+
+    # Check all input before any training.
+    rows, notices = select_rows(comm, options, network) if trains_rows else ([], [])
+    law_tables = _law_tables(comm, options, network, rows) if "laws" in parts else []
+    speedup_setting = requested_setting(comm, options) if "fastest" in options.only else None
+    claim_jobs = _claim_jobs(options, budget)
+
+    opening = [MEANING_OF_HOLDS] if trains_rows else []
+    is_about_rows = trains_rows and "rates" not in parts
+    if is_about_rows:
+        opening = introduction(rows)
+    console, machine = print_header(
+        comm,
+        device=options.device if trains_rows else None,
+        introduction=opening,
+        verbose=options.verbose and trains_rows,
+    )
+    options = with_folder(comm, options, console)
+
+    results = None
+    if console is not None:
+        from bench.run.results import RunOutput
+
+        results = RunOutput(options, console, machine, network)
+        if options.out is not None and is_about_rows:
+            notices.append(f"rows are saved in {options.out} as they finish")
+        for notice in notices:
+            results.printer.text(notice)
+
+    with results.progress if results else Progress(None) as progress:
+        progress.prints_lines = False  # a log gets one line for each wait
+        runner = JobRunner(comm, progress)
+        for part in parts:  # either of these two may come first
+            if part == "curves":
+                with _part(part, runner, results):
+                    progress.stage("training and checking", len(rows))  # names its parts in a log
+                    train_rows(runner, rows, results)
+            elif part == "rates":
+                with _part(part, runner, results):
+                    progress.stage("measuring rates", 1)
+                    measure_rates(runner, options.seed, options.quick, results)
+
+        if "laws" in parts:
+            with _part("laws", runner, results):
+                for table in law_tables:
+                    measure_laws(runner, table, results)
+                if results is not None and not law_tables:
+                    results.printer.text("The scaling laws are for linear models only.")
+
+        if "fastest" in parts:
+            with _part("fastest", runner, results):
+                speedups = measure_speedups(runner, options.seed, options.quick, speedup_setting)
+                if results is not None:
+                    results.add_speedups(speedups)
+
+        if "schedules" in parts:
+            with _part("schedules", runner, results):
+                step_times = measure_schedules(runner, options.quick)
+                if results is not None:
+                    results.add_schedules(step_times)
+
+        has_problem = PROBLEM in (options.problems or DEFAULT_PROBLEMS)
+        if "bounds" in parts and (has_problem or options.only):
+            with _part("bounds", runner, results):
+                bounds.check_bounds(runner, options.seed, results)
+
+        progress.prints_lines = True  # the tables have ended
+        runner.run("claims", claim_jobs)
+        progress.prints_lines = False
+
+        # Rank 0 writes the report, and the other ranks draw its plots.
+        progress.stage("writing the report", 1)
+        schedules = timelines(comm, budget.network) if options.out and not options.only else []
+        memory = _memory(comm)
+        with rank_pool(comm, _draw) as pool:
+            if results is None:
+                return 0
+            claim_verdicts = [*verdicts(options.claim_names, runner.outcomes, budget)]
+            return results.finish(
+                claim_verdicts, schedules, pool.map, stages=runner.seconds, **memory
+            )
+
+
+def _full(
+    comm: MPICommunicator, options: Options, network: NamedNetwork, budget: ClaimBudget
+) -> int:
+    """Compare variants at tuned step sizes, and the `cells` table; return rank 0's exit code.
+
+    Each table is saved when it is finished, so an interrupted run keeps it.
+    """
+    tables, left_out = _tables(comm, options, network)
+    cell_runs = _cells(options, network)
+    tuning_jobs = [job for table in tables for job in table.tuning_jobs()]
+    if cell_runs is not None:
+        tuning_jobs += cell_runs.tuning_jobs()
+    validate_jobs(tuning_jobs)
+    claim_jobs = _claim_jobs(options, budget)
+
+    console, machine = print_header(comm, options.device)
+    options = with_folder(comm, options, console)
+    choices = list[StepSizes]()
+    cells = None
+
+    def train(title: str, jobs: list[Job]) -> Outcomes:
+        return runner.run(title, [replace(job, device=options.device) for job in jobs])
+
+    def report(selected: Options) -> Report:
+        from bench.run.report import FullRun, Report  # rank 0 only
+
+        done = tables[: len(choices)]
+        outcomes = runner.outcomes
+        so_far = FullRun(done, choices, left_out, budget, outcomes, runner.seconds, cells)
+        return Report(selected, so_far, network)
+
+    with Progress(console) as progress:
+        runner = JobRunner(comm, progress)
+        for table in tables:
+            trials = train(f"step sizes of {table.name}", table.tuning_jobs())
+            choices.append(from_root(comm, partial(table.choose, trials)))
+            train(table.name, table.final_jobs(choices[-1]))
+            if console is not None:
+                report(replace(options, claims=())).save(machine | {"finished": False})
+
+        if cell_runs is not None:
+            trials = train("step sizes of cells", cell_runs.tuning_jobs())
+            tuning = from_root(comm, partial(cell_runs.choose, trials, None))
+            train("cells", cell_runs.final_jobs(tuning))
+            cells = cell_runs, tuning
+        runner.run("claims", claim_jobs)
+
+        progress.stage("report", 1)
+        schedules = timelines(comm, budget.network) if options.out else []
+        machine |= _memory(comm)
+        if console is None:
+            return 0
+        final = report(options)
+        final.save(machine, schedules)
+    final.show(console)
+    return final.exit_code
+
+
+def run(options: Options) -> None:
+    """Run the variants, laws, bounds, rates and claims; collective.
+
+    Invalid input raises on all ranks before training. Rank 0 exits with code 1 if a row or a claim
+    fails.
+    """
+    with (
+        communicator() as comm,
+        variants.shared_spec_files(comm, options.variant_specs),
+        exclusive_folder(comm, options.out),
+    ):
+        if options.measures_variants:
+            from bench.rates.of_variants.command import measure_variants  # only used here
+
+            measure_variants(comm, options, with_folder)
+            return
+
+        require_device(comm, options.device)
+        if options.out is not None:
+            from_root(comm, partial(check_run_folder, options.out, options))
+        network = resolve_network(comm, options.network)
+        budget = ClaimBudget(comm.size, options.seeds, options.seed, network.network, options.quick)
+        # Claims and timelines keep the budget's network, in which each rank has its own link.
+        network = on_hosts(network, variants.ranks_per_host(options.variant_specs))
+        if options.full:
+            code = _full(comm, options, network, budget)
+        else:
+            code = _curves(comm, options, network, budget)
+        if comm.rank == 0 and len(set(getattr(comm, "hosts", ()))) > 1:
+            open_console().print(MEASURE_ON_HOSTS, markup=False, soft_wrap=True)
+    if code:
+        raise SystemExit(code)

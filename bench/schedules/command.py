@@ -1,0 +1,40 @@
+"""The table of schedules in the main job: simulations that the ranks of a pool share."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from bench.harness.pool import map_on_ranks
+from bench.harness.runner import JobRunner
+from mpiddl.comm.simulated import Network
+
+if TYPE_CHECKING:
+    from bench.harness.timelines.table import ScheduleRecord
+    from bench.schedules.methods import Setting
+
+WORKERS = 4  # the messages to simulate grow with the square of this
+QUICK_WORKERS = 2
+# A ring of 4 then takes 1.5 ms to start. The survey assumed 0.5 to 4 ms between its 10 GbE hosts.
+MESSAGE_SECONDS = 0.25e-3
+LINK = Network(MESSAGE_SECONDS, 0.8e-6)  # for models with a thousandth of the entries
+
+
+def simulations(workers: int) -> list[tuple[str, Setting]]:
+    """Return the method and the setting of each cell of the table."""
+    from bench.schedules.methods import METHODS, columns
+
+    settings = columns(workers, LINK, dedicated_servers=True)
+    return [(method, setting) for setting in settings for method in METHODS]
+
+
+def _simulate(task: tuple[str, Setting]) -> ScheduleRecord:
+    from bench.schedules.measuring import simulate_method  # only on the ranks that work
+
+    return simulate_method(*task)
+
+
+def measure_schedules(runner: JobRunner, quick: bool) -> list[ScheduleRecord]:
+    """Return the records on rank 0, and nothing elsewhere; collective."""
+    runner.progress.stage("simulating schedules", 1)
+    tasks = simulations(QUICK_WORKERS if quick else WORKERS) if runner.comm.rank == 0 else []
+    return map_on_ranks(runner.comm, _simulate, tasks)

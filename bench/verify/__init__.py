@@ -1,0 +1,131 @@
+"""The `verify` command: show that the library runs the recursions that meet the theorems.
+
+A trial is an algorithm and a synthetic problem for which a theorem is claimed. The library runs
+each trial once, in the simulator and under MPI, and must equal the trial's NumPy recursion. The
+inequalities of the theorem's proof are then tested on many seeds of that recursion (judging.py).
+A negative control injects a fault into both, and must fail at its designated check.
+
+Arrival orders come from the seed, so no result depends on timing.
+"""
+
+from __future__ import annotations
+
+import gc
+import json
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from bench.harness.header import print_header
+from bench.harness.jobs import Job, validate_jobs
+from bench.harness.root import communicator, from_root, require_folder
+from bench.options import Options
+from bench.output.ownership import json_keys
+from bench.verify.execution import LoggedProgress, MergedJobs, TrialRunner
+from bench.verify.runs import build
+from bench.verify.spec import TrialSpec
+from mpiddl.errors import ConfigurationError
+from mpiddl.system.malloc import TRIAL_TRIM_THRESHOLD, retain_freed_memory
+
+if TYPE_CHECKING:
+    from theory.verify.report import TrialResult
+
+RESULT_FILES = {"theory-report.json": json_keys("machine theorems")}
+
+
+def verify(options: Options) -> None:
+    """Run all trials and report; collective.
+
+    Invalid input raises on all ranks before the first run. Rank 0 exits with 1 if a check fails.
+    """
+    path = options.theory
+    code = 0
+    assert path is not None
+    with communicator() as comm:
+        require_folder(comm, options.out, RESULT_FILES)
+        theory: list[dict[str, Any]] = []  # filled on rank 0 only
+        from_root(comm, lambda: theory.extend(_read(path)))
+        specs = from_root(comm, lambda: _select(options))
+        require_ranks(specs, comm.size)
+
+        jobs = [
+            Job((index, options.seed), build(spec, options.seed), traced=True, mpi=True)
+            for index, spec in specs.items()
+        ]
+        merged = MergedJobs({index: (spec, 1) for index, spec in specs.items()}, jobs)
+        validate_jobs(merged.jobs)
+        # Every simulation ends with a garbage collection, which need not search the theorems.
+        gc.freeze()
+        retain_freed_memory(TRIAL_TRIM_THRESHOLD)
+
+        # The library runs each trial once. The ranks then share the recursions' many seeds.
+        console, machine = print_header(comm, verbose=options.verbose)  # None except on rank 0
+        with LoggedProgress(console) as progress:
+            progress.prints_lines = False
+            progress.stage("running the library", 1)  # names its parts in a log
+            runner = TrialRunner(comm, progress)
+            outcomes = runner.run("library runs", merged.jobs)
+            judge = partial(_judge_recursion, seed=options.seed)
+            recursions = runner.divide("inequalities on the recursions", judge, [*specs])
+
+        if console is not None:
+            from bench.verify.judging import judge_run
+            from bench.verify.report import report
+            from bench.verify.selection import trial_specs
+
+            console.print("comparing the runs with their algorithms in NumPy")
+            outcomes = merged.outcomes(outcomes)
+            results = [
+                judge_run(recursion, spec, outcomes[index, options.seed])
+                for (index, spec), recursion in zip(specs.items(), recursions, strict=True)
+            ]
+            if rounded := sum(outcome.rounding_only for outcome in outcomes.values()):
+                console.print(
+                    f"{rounded} MPI runs differ from the simulator on ranks that round differently"
+                )
+            machine |= {"stages": runner.seconds}
+            skipped = len(trial_specs(options.only)) - len(specs)
+            code = report(
+                console,
+                options.out,
+                machine,
+                theory,
+                results,
+                options.only,
+                skipped,
+                verbose=options.verbose,
+            )
+    if code:
+        raise SystemExit(code)
+
+
+# These import SymPy, which only the ranks that call them should load.
+def _select(options: Options) -> dict[int, TrialSpec]:
+    from bench.verify.selection import select
+
+    return select(options.only, options.quick)
+
+
+def _judge_recursion(index: int, seed: int) -> TrialResult:
+    from bench.verify.judging import judge_recursion
+    from theory.verify.suite import TRIALS
+
+    return judge_recursion(TRIALS[index], seed)
+
+
+def require_ranks(specs: Mapping[int, TrialSpec], size: int) -> None:
+    """Raise ConfigurationError if a trial needs more than `size` ranks."""
+    needed_ranks = max((spec.ranks for spec in specs.values()), default=1)
+    if size < needed_ranks:
+        raise ConfigurationError(f"verify needs {needed_ranks} ranks, got {size}")
+
+
+def _read(path: Path) -> list[dict[str, Any]]:
+    """Read the output of `python -m mpiddl theory verify --json`."""
+    try:
+        theory = json.loads(path.read_text("utf-8"))
+        return [dict(entry) for entry in theory if entry["name"]]
+    except (OSError, ValueError, TypeError, KeyError) as error:
+        hint = f"write it with: python -m mpiddl theory verify --json {path}"
+        raise ConfigurationError(f"--theory {path} cannot be read ({error}): {hint}") from None

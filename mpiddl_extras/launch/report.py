@@ -1,0 +1,97 @@
+"""The lines that close the training of a model, and the file of `--save`."""
+
+import time
+from pathlib import Path
+from statistics import fmean
+
+import torch
+
+from mpiddl.comm.placement import dense_crossings
+from mpiddl.recipes.ladder import ring_factor
+from mpiddl.system.commands import system_errors
+from mpiddl.system.saving import atomic_write
+from mpiddl_extras.launch import auto
+from mpiddl_extras.launch.messages import notify
+from mpiddl_extras.launch.session import DDPSession
+
+LONG_WAIT = 0.25  # of the run; the closing line then names the choice of `auto`
+
+
+def summary(session: DDPSession) -> str:
+    """Describe the mean worker, beside a ring all-reduce of gradients; collective."""
+    exchange = session.exchange
+    ring = ring_factor(session.workers.size)
+    own = (
+        session.new_steps,
+        exchange.bytes_sent + ring * exchange.reduced_bytes,
+        session.common_model_bytes,
+        session.passes.synced * sum(tensor.nbytes for tensor in session.flat.parameters),
+        exchange.driver.wait_seconds,
+        session.timings.script_seconds,
+        time.perf_counter() - session.timings.started,
+    )
+    means = map(fmean, zip(*session.workers.allgather(own), strict=True))
+    steps, sent, common_bytes, gradient_bytes, waited, blocked, seconds = means
+
+    percentage = _percentage(sent, dense=ring * gradient_bytes)
+    line = (
+        f"per worker {steps:.0f} steps, {sent:,.0f} bytes sent{percentage}, {waited:.1f} of "
+        f"{seconds:.1f} s waiting"
+    )
+
+    line += _between_hosts(session, gradient_bytes)
+    if exchange.guard and (share := exchange.guard.undelivered.mean) is not None:
+        line += f"; {100 * share:.1f} % of the recent gradient undelivered, on average"
+    if exchange.exceptional_passes:
+        line += f"; exceptional gradients sent uncompressed: {exchange.exceptional_passes}"
+    if session.timings.script_calls:
+        line += f"; {blocked:.1f} s in {session.timings.script_calls} collectives of the script"
+    if session.common.times_shown:
+        line += f"; extra exchanges for the common model: {session.common.times_shown}"
+    if common_bytes:
+        line += f"; {common_bytes:,.0f} bytes per worker for the common model"
+    if not session.auto and waited > max(LONG_WAIT * seconds, 1.0):
+        line += auto.hint(session.workload(), session.exchange.algorithm)
+    return line
+
+
+def _percentage(sent: float, dense: float) -> str:
+    return f" ({100 * sent / dense:.3g} % of dense all-reduce)" if dense else ""
+
+
+def _between_hosts(session: DDPSession, gradient_bytes: float) -> str:
+    """Return the clause on the bytes between hosts, if there are several; collective."""
+    hosts = session.exchange.hosts
+    if len(set(hosts)) == 1:
+        return ""
+
+    counts = session.workers.allgather(session.exchange.bytes_between_hosts)
+    if None in counts:
+        return "; MPI's native all-reduce does not report its bytes between hosts"
+    sent = sum(counts)
+    dense = dense_crossings(hosts[: session.workers.size]) * gradient_bytes
+    return f"; {sent:,} bytes between hosts in all{_percentage(sent, dense)}"
+
+
+def report(session: DDPSession) -> None:
+    """Print the closing lines of `session`, and write its model; collective."""
+    workers = session.workers
+    algorithm = session.exchange.algorithm
+    outer = f", outer {algorithm.outer}" if algorithm.outer else ""
+    notify(f"{algorithm.text}{outer}: {summary(session)}", workers)
+
+    step, _, is_local = session.common.last_save
+    step, is_local = max(workers.allgather((step, is_local)))
+
+    if (file := session.settings.save) and workers.rank == 0:
+        with system_errors(), atomic_write(Path(file)) as saved:
+            torch.save(session.model.state_dict(), saved)
+        notify(f"wrote the state dict of the final model to {file}", workers)
+
+    if is_local:
+        notify(
+            f"the script took the model's state dict after step {step}, when it was one "
+            "worker's own, so what it saved may lack the others' latest steps. For the common "
+            "model, call torch.distributed.barrier() before saving, or pass --save FILE",
+            workers,
+        )

@@ -1,0 +1,282 @@
+"""The commands rates, table, page, ask and check. Each imports its slow modules when it runs."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import sys
+from collections.abc import Callable, Iterable
+from dataclasses import asdict
+from functools import partial
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from mpiddl.system.saving import atomic_write, is_stream, why_unwritable
+from mpiddl_extras.logs.constants import InputError, number, parse_constants
+
+if TYPE_CHECKING:
+    from mpiddl_extras.logs.reading.reader import Log
+
+LARGE_LOG = 2_000_000  # bytes, which take seconds to read
+
+
+def add_commands(commands: Any) -> None:
+    """Add the parsers to the result of `ArgumentParser.add_subparsers`."""
+    rates = commands.add_parser(
+        "rates", help="the table of rates: 17 methods on three kinds of loss"
+    )
+    table = commands.add_parser("table", help="rates by architecture, synchronization, compression")
+    formats = ("terminal", "markdown", "latex", "json")
+    for parser in (rates, table):
+        parser.add_argument("--format", type=str.lower, choices=formats, default="terminal")
+    table.add_argument(
+        "--report", type=Path, metavar="FILE", help="add the exponents from verify --json FILE"
+    )
+
+    commands.add_parser("page", help="print every theorem as Markdown with LaTeX formulas")
+
+    ask = commands.add_parser(
+        "ask",
+        help="step size and iterations for your constants",
+        epilog="Exit status: 0 answered, 1 the bound never reaches the target, 2 bad input.",
+    )
+    ask.add_argument("theorem", nargs="?", metavar="THEOREM", help="a name from the list command")
+    ask.add_argument(
+        "--from",
+        dest="log",
+        type=Path,
+        metavar="LOG",
+        help="a file of log= or launch --log: its constants, and the useful number of workers",
+    )
+    ask.add_argument("--epsilon", type=number, help="target for the bounded quantity")
+
+    check = commands.add_parser(
+        "check",
+        help="judge a training log by a theorem or against a baseline",
+        epilog="Exit status: 0 HOLDS, 1 FAILS, 2 bad input, 3 UNDECIDED.",
+    )
+    check.add_argument(
+        "files",
+        nargs="+",
+        type=Path,
+        metavar="LOG",
+        help="CSV, JSON or printed lines with step and loss, grad_norm2 or distance2, optionally "
+        "seed and lr. Several files are runs with different seeds",
+    )
+
+    reference = check.add_mutually_exclusive_group(required=True)
+    reference.add_argument("--theorem", metavar="NAME", help="see the list command")
+    reference.add_argument(
+        "--baseline",
+        nargs="+",
+        action="extend",
+        type=Path,
+        metavar="LOG",
+        help="compare the steps, bytes and seconds to the same loss with these runs",
+    )
+    check.add_argument(
+        "--slowdown",
+        type=number,
+        metavar="FACTOR",
+        help="how many times the baseline's steps a run may need (default: 1.5)",
+    )
+
+    # How the logs are read.
+    pair_list: dict[str, Any] = {"nargs": "+", "action": "extend", "default": []}
+    check.add_argument(
+        "--column",
+        metavar="ROLE=NAME",
+        help="a column's name, or the text before a number: step=it 'loss=f(x)'. A number, as in "
+        "loss=4, counts the columns of a table or of lines that name a loss, and otherwise the "
+        "fields of a line. The output's line 'read' shows what was taken",
+        **pair_list,
+    )
+    check.add_argument(
+        "--baseline-column", metavar="ROLE=NAME", help="default: as --column", **pair_list
+    )
+    check.add_argument(
+        "--where", metavar="COLUMN=VALUE", help="read only these rows: split=train", **pair_list
+    )
+    check.add_argument(
+        "--steps-per-count",
+        type=number,
+        nargs="+",
+        default=[],
+        metavar="N",
+        help="to convert samples (1/BATCH_SIZE), epochs or rows; a second N is the baseline's",
+    )
+    check.add_argument(
+        "--restarts",
+        choices=("continue", "last"),
+        help="where the steps start again: count on, or read only the last run",
+    )
+
+    plot = check.add_mutually_exclusive_group()
+    plot.add_argument("--plot", type=Path, metavar="FILE", help="default: out/LOG-NAME.png")
+    plot.add_argument("--no-plot", action="store_true", help="write no plot")
+
+    for parser in (ask, check):
+        parser.add_argument(
+            "--set", metavar="NAME=VALUE", help="constants: L=1 sigma2=1 n=32 gam=0.1", **pair_list
+        )
+        parser.add_argument(
+            "--format", type=str.lower, choices=("terminal", "json"), default="terminal"
+        )
+
+
+def run(options: argparse.Namespace) -> int:
+    """Run one of COMMANDS and return its exit status."""
+    try:
+        return COMMANDS[options.command](options)
+    except InputError as error:
+        print(f"theory {options.command}: {error}", file=sys.stderr)
+        return 2
+
+
+def _print(output_format: str, lines: Iterable[tuple[str, str]], record: dict[str, Any]) -> None:
+    from mpiddl_extras.logs.reading.reader import escaped
+
+    if output_format == "json":  # JSON has no infinity, so it becomes a string
+        print(json.dumps(json.loads(json.dumps(record), parse_constant=str), indent=1))
+    else:
+        print("\n".join(f"{label:<16} {escaped(text)}" for label, text in lines))
+
+
+def _rates(options: argparse.Namespace) -> int:
+    from theory.rates.rates import FORMATS
+
+    print(FORMATS[options.format]())
+    return 0
+
+
+def _table(options: argparse.Namespace) -> int:
+    from theory.rates.formats import FORMATS, read_exponents
+    from theory.rates.table import rows
+
+    exponents = read_exponents(options.report) if options.report else None
+    print(FORMATS[options.format](rows(), exponents))
+    return 0
+
+
+def _page(options: argparse.Namespace) -> int:
+    from theory.rates.page import page
+
+    print(page(partial(print, file=sys.stderr) if sys.stderr.isatty() else None))
+    return 0
+
+
+def _ask(options: argparse.Namespace) -> int:
+    from mpiddl_extras.logs.ask import add_measured_constants, ask
+    from mpiddl_extras.logs.output import answer_lines
+    from mpiddl_extras.logs.workers import scaling
+
+    constants = parse_constants(options.set)
+    lines = []
+    record: dict[str, Any] = {}
+    if not options.theorem and (not options.log or options.epsilon or {*constants} - {"f_star"}):
+        raise InputError("name a THEOREM (see the list command), or give only --from LOG")
+
+    if options.log:
+        log = _read([options.log])
+        measured = scaling(log, constants.pop("f_star", None))
+        lines = [*measured.lines()]
+        record = {"log": asdict(measured), "warnings": []}
+        if not options.theorem:
+            _print(options.format, lines, record)
+            return 0
+        constants = add_measured_constants(options.theorem, constants, measured.constants)
+
+    answer = ask(options.theorem, options.epsilon, **constants)
+    _print(options.format, [*lines, *answer_lines(answer)], record | asdict(answer))
+    return int(answer.unreachable)
+
+
+def _read(paths: list[Path], *arguments: Any, **keywords: Any) -> Log:
+    """Call `read_log`, and announce files that take long."""
+    from mpiddl_extras.logs.reading.reader import escaped, read_log
+
+    for path in paths:
+        if os.path.isfile(path) and (size := path.stat().st_size) > LARGE_LOG:
+            print(f"reading {escaped(str(path))} ({size / 1e6:.0f} MB)", file=sys.stderr)
+    return read_log(paths, *arguments, **keywords)
+
+
+def _pairs(arguments: list[str]) -> dict[str, str]:
+    if not all("=" in pair for pair in arguments):
+        raise InputError("--column takes ROLE=NAME, such as loss=nll, and --where COLUMN=VALUE")
+    return dict(pair.split("=", 1) for pair in arguments)
+
+
+def _check(options: argparse.Namespace) -> int:
+    from mpiddl_extras.logs import output, plot
+    from mpiddl_extras.logs.baseline import MAX_SLOWDOWN, against_baseline
+    from mpiddl_extras.logs.check import check
+
+    constants = parse_constants(options.set)
+    has_stray_option = constants if options.baseline else options.slowdown is not None
+    if has_stray_option:
+        raise InputError("--set goes with --theorem, and --slowdown with --baseline. Remove one")
+    if options.plot and os.path.isdir(options.plot.parent):  # a missing folder is created later
+        if reason := why_unwritable(options.plot):
+            raise InputError(f"--plot {reason}")
+
+    read = partial(_read, where=_pairs(options.where), restarts=options.restarts)
+    # the run's and the baseline's; 0 if not given
+    factors: list[float] = [*options.steps_per_count, 0, 0]
+    log = read(options.files, _pairs(options.column), steps_per_count=factors[0])
+    plot_line = {}
+
+    if options.baseline:
+        slowdown = MAX_SLOWDOWN if options.slowdown is None else options.slowdown
+        columns = _pairs(options.baseline_column or options.column)
+        base = read(options.baseline, columns, steps_per_count=factors[1])
+        log.report += base.report
+        finding, costs = against_baseline(log, base, slowdown)
+        if costs.curves:
+            draw = partial(plot.baseline_figure, finding, costs)
+            plot_line = _plot(options, "baseline", draw, costs.notes)
+        lines = output.baseline_lines(finding, costs, log.report)
+        record = output.baseline_json(finding, costs)
+    else:
+        finding, evidence = check(log, options.theorem, **constants)
+        if evidence.curve:
+            draw = partial(plot.figure, evidence.curve, finding, evidence)
+            plot_line = _plot(options, evidence.bound.theorem.name, draw, evidence.notes)
+        lines = output.check_lines(finding, evidence, log.report)
+        record = output.check_json(finding, evidence)
+
+    record |= {"read": log.report, "warnings": []}
+    _print(options.format, [*lines, *plot_line.items()], record | plot_line)
+    return finding.verdict.value
+
+
+def _plot(
+    options: argparse.Namespace, name: str, draw: Callable[[], Any], notes: list[str]
+) -> dict[str, str]:
+    """Write the figure of `check` if it is wanted, and return the line that says where."""
+    if options.no_plot:
+        return {}
+    if not find_spec("matplotlib"):
+        notes.append("the plot needs Matplotlib: pip install matplotlib")
+        return {}
+    from mpiddl_extras.logs.plot import default_style
+
+    path = options.plot or Path("out", f"{options.files[0].stem}-{name}.png")
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if path.is_symlink() and not is_stream(path):
+            raise ValueError("it is a symbolic link")
+        with default_style(), atomic_write(path) as file:
+            draw().savefig(file, format=path.suffix[1:] or "png", dpi=130)
+    except (OSError, ValueError) as error:
+        message = f"cannot write the plot {str(path)!r} ({error}). Choose another with --plot"
+        if options.plot:
+            raise InputError(message) from error
+        notes.append(message)
+        return {}
+    return {"plot": str(path)}
+
+
+COMMANDS = {"rates": _rates, "table": _table, "page": _page, "ask": _ask, "check": _check}

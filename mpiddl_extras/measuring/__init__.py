@@ -1,0 +1,1 @@
+"""Time a machine, its links, the library and its peers."""

@@ -1,0 +1,1 @@
+"""`bench advise` and `bench survey`: predict the times on a cluster."""

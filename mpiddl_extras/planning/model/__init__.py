@@ -1,0 +1,1 @@
+"""The candidate methods of `advise`, and their step times."""

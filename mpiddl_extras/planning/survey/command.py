@@ -1,0 +1,33 @@
+"""The `survey` command: fit, predict, score and report, all on rank 0."""
+
+from bench.harness.header import print_header
+from bench.harness.root import communicator, from_root, require_folder
+from bench.options import Options
+from bench.output.ownership import PANELS, Signature
+from mpiddl_extras.planning.survey.fit import MODELS
+from mpiddl_extras.planning.survey.results import SurveyResults, read_measurements
+
+RESULT_FILES = {
+    "predictions.csv": Signature(("model,network,method,gpus,predicted",)),
+    **{f"survey-{model.lower()}.svg": PANELS for model in MODELS},
+}
+
+
+def survey(options: Options) -> None:
+    """Predict the survey's table."""
+    with communicator() as comm:
+        require_folder(comm, options.out, RESULT_FILES)
+        table = from_root(comm, lambda: read_measurements(options.table))
+        console, _ = print_header(comm)
+    if console is None:
+        return
+    from mpiddl_extras.planning.survey import (
+        files,  # rank 0 only
+        show,
+    )
+
+    console.print("fitting the model of a step to the published results\n")
+    results = SurveyResults(table)
+    show.show(console, results)
+    if options.out is not None:
+        console.print(f"written to {options.out}: {', '.join(files.save(options.out, results))}")

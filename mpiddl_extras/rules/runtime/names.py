@@ -1,0 +1,115 @@
+"""The rules and the graphs that names stand for."""
+
+import shlex
+from dataclasses import dataclass, field
+from functools import partial
+
+import numpy as np
+
+import mpiddl.rules
+from mpiddl.architecture import architectures
+from mpiddl.architecture.push_sum import check_push_sum_weights
+from mpiddl.architecture.weights import check_mixing
+from mpiddl.arrays import Array
+from mpiddl.errors import ConfigurationError
+from mpiddl.names.short_names import NAMED_VARIANTS
+from mpiddl.registry import closest_name, unknown_message
+from mpiddl_extras.rules.runtime.isolation import RuleFunction
+
+SHIPPED: dict[str, RuleFunction] = {
+    name: getattr(mpiddl.rules, name) for name in mpiddl.rules.__all__
+}
+
+
+def function_of(rule: RuleFunction | str) -> RuleFunction:
+    """Return the shipped rule of a name, or the function itself; else ConfigurationError."""
+    if callable(rule):
+        return rule
+    if not isinstance(rule, str):
+        raise ConfigurationError(
+            f"expected a function rule(worker, state, lr) or the name of a rule, got {rule!r}"
+        )
+    if rule not in SHIPPED:
+        raise ConfigurationError(unknown_rule_message(rule))
+    return SHIPPED[rule]
+
+
+def unknown_rule_message(typed: str) -> str:
+    """Return the error for a name of no rule: the closest rule, or the command that takes it."""
+    from mpiddl.names.mentions import mentions_of  # lazy imports: only needed for errors
+    from mpiddl.recipes import recipes
+    from mpiddl.recipes.ladder import RUNGS
+
+    commands = dict.fromkeys(["auto", *RUNGS], "launch")
+    commands |= dict.fromkeys([*recipes, *NAMED_VARIANTS], "bench")
+    closest = closest_name(typed, [*SHIPPED, *commands])
+
+    if recipes.resolve(typed.removeprefix("recipe:").partition(":")[0]):
+        if ":" in typed:
+            name = shlex.quote(f"recipe:{typed.removeprefix('recipe:')}")
+            return (
+                f"{typed!r} is a recipe, and no rule: train it with DistributedOptimizer, or save "
+                f"the rule that `python -m mpiddl theory show {name}` prints"
+            )
+
+    is_variant_string = "/" in typed
+    if not is_variant_string and (rule := typed.partition(":")[0]) in SHIPPED:
+        return (
+            f"the rule {rule} takes no options in its name: set them with functools.partial, or "
+            f"save and edit what `python -m mpiddl theory show {rule}` prints"
+        )
+
+    rules = ", ".join(sorted(SHIPPED))
+    if mentions := mentions_of(typed, closest, SHIPPED):
+        return f"unknown rule {typed!r}. {mentions}The rules are: {rules}"
+
+    if not is_variant_string and (not closest or closest in SHIPPED):
+        return unknown_message("rule", typed, SHIPPED)
+
+    if not is_variant_string and closest in recipes and closest != typed:
+        return unknown_message("rule or recipe", typed, [*SHIPPED, *recipes])
+
+    variant = repr(typed) if is_variant_string else str(closest)
+    command = commands.get(variant, "bench")
+    remedy = f"use `python -m mpiddl {command} --variant {variant}`"
+    if command == "bench":
+        remedy += (
+            f", or compare it with others by `python -m mpiddl bench sweep --variant {variant}`"
+        )
+    return f"unknown rule {typed!r}. {variant} is a variant: {remedy}. The rules are: {rules}"
+
+
+def name_of(function: RuleFunction) -> str:
+    """Return the name of a function, of a partial one or of a callable object."""
+    if isinstance(function, partial):
+        return name_of(function.func)
+    return getattr(function, "__name__", type(function).__name__)
+
+
+@dataclass
+class Graphs:
+    """The mixing matrices of `worker.mix`. A copy has those that were read from files so far."""
+
+    default: str
+    known: dict[tuple[str, int], Array] = field(default_factory=dict)
+
+    def __call__(self, graph: Array, n: int) -> Array:
+        """Return the matrix (n, n), or the cycle (k, n, n) of a time-varying graph."""
+        if not isinstance(graph, str):
+            weights = np.array(graph, float)
+            if weights.shape != (n, n) or not np.isfinite(weights).all():
+                raise ValueError(f"a mixing matrix needs {n} x {n} finite numbers, for n workers")
+            return weights
+
+        if (graph, n) not in self.known:
+            gossip = architectures.parse(f"gossip:{graph or self.default}")
+            if gossip.group > 1:
+                raise ValueError(f"a rule mixes single workers, so omit the group in {graph!r}")
+            cycle = np.array(gossip.matrices(n) if n > 1 else [np.eye(1)])
+            is_average = np.allclose(cycle.sum(axis=-1), 1)
+            check_weights = check_mixing if is_average else check_push_sum_weights
+            check_weights([*cycle], gossip.graph)
+
+            cycle = gossip.gamma * cycle + (1 - gossip.gamma) * np.eye(n)
+            self.known[graph, n] = cycle if len(cycle) > 1 else cycle[0]
+        return self.known[graph, n]

@@ -1,0 +1,3 @@
+"""Theorems beyond the table of rates, one family in each module."""
+
+THEOREMS = ()
