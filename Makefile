@@ -57,7 +57,7 @@ TORCH ?= torch==2.13.0
 MKDOCS := 'mkdocs==1.6.*' latex2mathml pymdown-extensions
 
 # What check lints. A user's own files beside these are left alone.
-CODE := mpiddl theory bench tests docs README.md CONTRIBUTING.md CHANGELOG.md
+CODE := mpiddl mpiddl_extras theory bench tests docs README.md CONTRIBUTING.md CHANGELOG.md
 
 PYTEST := python -m pytest -q -n auto --dist loadgroup --no-loadscope-reorder
 
@@ -79,7 +79,7 @@ bench: $(READY)  ## train under MPI and check the loss curves against theory
 	mpirun -np $(or $(NP),32) python -m mpiddl.bench $(ARGS)
 
 verify-theory: $(READY)  ## re-derive every bound, run its trials, write theory-report.json
-	@python -m bench.verify.__main__ --ranks $(or $(NP),8) $(ARGS)
+	@python -m bench.verify --ranks $(or $(NP),8) $(ARGS)
 
 mutants: $(READY)  ## seed bugs in the library and report which check catches each
 	python -m tests.mutants $(ARGS)
@@ -177,5 +177,5 @@ $(READY): setup.cfg pyproject.toml
 	fi
 	@$(VENV)/bin/python -m pip install -qq --disable-pip-version-check \
 	    --config-settings editable_mode=compat -e '.[$(EXTRAS)]'
-	@$(VENV)/bin/python -m compileall -q mpiddl theory bench  # once, not in each of 32 ranks
+	@$(VENV)/bin/python -m compileall -q mpiddl mpiddl_extras theory bench  # once, not in each of 32 ranks
 	@touch $@

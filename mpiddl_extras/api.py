@@ -1,4 +1,4 @@
-"""The calls that set the library beside its theory. They live in `bench`, which imports both."""
+"""The calls that set the library beside its theory. `mpiddl` hands them on."""
 
 from typing import TYPE_CHECKING, NoReturn
 

@@ -16,7 +16,7 @@ REPETITIONS = sweep(quick=2, full=25)  # in each of two intervals
 WARM_UP = 2  # calls that fill caches
 FREE_HANDLES = 100  # more than the calls use at a time
 # The standard library's JSON encoder and `ast.literal_eval` leave small cycles of their own.
-COUNTED_PACKAGES = "mpiddl", "mpi4py", "torch"
+COUNTED_PACKAGES = "mpiddl", "mpiddl_extras", "mpi4py", "torch"
 
 
 def _highest_handle(create, free):

@@ -1,4 +1,4 @@
-"""The source files of the three packages, and the modules that each imports."""
+"""The source files of the four packages, and the modules that each imports."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-PACKAGES = ("mpiddl", "theory", "bench")
+PACKAGES = ("mpiddl", "mpiddl_extras", "theory", "bench")
 
 
 def module_of(path: Path) -> str:

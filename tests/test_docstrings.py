@@ -37,7 +37,7 @@ needs_torch = pytest.mark.skipif(find_spec("torch") is None, reason="no PyTorch"
 
 def examples():
     """Yield the place and the text of each docstring that has an example."""
-    for package in ("mpiddl", "theory", "bench"):
+    for package in ("mpiddl", "mpiddl_extras", "theory", "bench"):
         for file in sorted((ROOT / package).rglob("*.py")):
             source = file.read_text("utf-8")
             if PROMPT in source:

@@ -22,6 +22,7 @@ import numpy as np
 
 from mpiddl.arrays.kernels import fused, specialized
 from mpiddl.devices import device_of, wait_for
+from mpiddl.system.extras import LIBRARY_PREFIXES
 
 Array: TypeAlias = Any  # np.ndarray or cupy.ndarray: 1-D and C-contiguous unless stated otherwise
 
@@ -77,7 +78,7 @@ def is_builtin(component: object) -> bool:
 
 
 def _is_defined_here(cls: type) -> bool:
-    return cls.__module__.startswith("mpiddl.")
+    return cls.__module__.startswith(LIBRARY_PREFIXES)
 
 
 _is_builtin_class: Callable[[type], bool] = lru_cache(maxsize=1024)(_is_defined_here)

@@ -13,7 +13,7 @@ from mpiddl.registry import fold_name
 from mpiddl.variant.spelling import REGISTRIES, split
 
 MAX_MENTIONS = 5  # a word that more algorithms share, such as "gradient", names none of them
-PROGRAMS = Path(__file__).with_name("reference")  # which are read, since importing one starts MPI
+PROGRAMS = Path(__file__).parents[1] / "reference"  # which are read: importing one starts MPI
 SOURCE_FIELD = re.compile(r"^Source .*(?:\n +.*)*", re.MULTILINE)
 VARIANT_FIELD = re.compile(r"^Variant +(.*)", re.MULTILINE)
 

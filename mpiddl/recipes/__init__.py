@@ -2,7 +2,7 @@
 
     recipes["choco_sgd"](rate=0.05)     or     recipes.parse("choco_sgd:0.05,graph=complete")
 
-The second string also serves as a variant: mpiddl/names/__init__.py resolves it for every entry point.
+The second string also serves as a variant: `mpiddl.names` resolves it for every entry point.
 
 Variant strings read: synchronization / architecture / compression / schedule / optimizer.
 `ef+` adds error feedback, `mc` momentum correction, and `diff+` compresses the difference from a

@@ -21,7 +21,8 @@ class TimedSchedule(ComponentSpec):
     """A schedule parameterized by backward and communication times.
 
     `backward` is the duration of the backward pass in seconds, split equally among the layers; or a
-    file with the seconds of each layer, one per line in forward order; see `mpiddl.system.inputs.times`.
+    file with the seconds of each layer, one per line in forward order; see
+    `mpiddl.system.inputs.times`.
     `alpha` and `beta` are the seconds per exchange and per byte of the vector. For a ring of n
     ranks, these are 2 (n-1) latencies and 2 (n-1)/n divided by the bandwidth.
     """

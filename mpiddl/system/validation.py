@@ -8,6 +8,7 @@ import warnings
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
+from mpiddl.system.extras import LIBRARY_PREFIXES
 
 # These limits turn a mistyped number into an error before it exhausts the memory.
 MAX_WORKERS = 1 << 20
@@ -56,7 +57,7 @@ def warn_at_users_line(message: str | Warning) -> None:
     """Warn, and attribute it to the nearest caller outside the package."""
     level = 1
     frame = sys._getframe()
-    while frame.f_back and frame.f_globals.get("__name__", "").startswith("mpiddl."):
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith(LIBRARY_PREFIXES):
         frame = frame.f_back
         level += 1
     warnings.warn(message, stacklevel=level)

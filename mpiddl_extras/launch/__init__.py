@@ -2,7 +2,7 @@
 
 Reading order: command.py starts the script, and patches.py redirects PyTorch's calls. ddp.py gives
 each DistributedDataParallel object a session (session.py), which holds the model's exchange
-(mpiddl_extras/pytorch/exchange.py). step_hooks.py follows the optimizers, and steps.py counts a model's
+(pytorch/exchange.py). step_hooks.py follows the optimizers, and steps.py counts a model's
 steps. auto.py may choose the variant. group.py runs the script's collectives, common_model.py shows
 it the common model, state_dicts.py and distributed_checkpoint.py extend its checkpoints, and
 servers.py runs the ranks that it never sees.
@@ -10,9 +10,9 @@ servers.py runs the ranks that it never sees.
 docs/reference/launch-reference.md lists five invariants under "What holds on every variant".
 Each has one owner:
 
-    1. only a step's change is an update           mpiddl_extras/pytorch/local_steps/writes.py
+    1. only a step's change is an update           pytorch/local_steps/writes.py
     2. a switch changes only the exchange          session.py, which outlives its exchanges
     3. ranks that decide differently are found     waits.py
-    4. an optimizer that shares updates is found   mpiddl_extras/pytorch/local_steps/shared_updates.py
+    4. an optimizer that shares updates is found   pytorch/local_steps/shared_updates.py
     5. what is saved is whole                      mpiddl_extras/pytorch/handlers.py
 """

@@ -4,7 +4,8 @@ import os
 import sys
 from traceback import walk_stack
 
-LIBRARIES = ("mpiddl", "torch", "contextlib")  # whose lines do not tell the user where that is
+# Their lines do not tell the user where that is.
+LIBRARIES = ("mpiddl", "mpiddl_extras", "torch", "contextlib")
 
 
 def call_site() -> int:

@@ -12,10 +12,7 @@ if MPI.COMM_WORLD.size != 2:
     pytest.skip("these comparisons run on two ranks", allow_module_level=True)
 torch = pytest.importorskip("torch")
 
-from mpiddl_extras.measuring.peers import (
-    slow_link,  # noqa: E402
-    time_to_target,
-)
+from mpiddl_extras.measuring.peers import slow_link, time_to_target  # noqa: E402
 from mpiddl_extras.measuring.peers.loops import TorchWorkload, ddp, mpiddl_strategy  # noqa: E402
 from mpiddl_extras.measuring.peers.theirs import gloo  # noqa: E402
 from mpiddl_extras.measuring.peers.transformer import measure_link  # noqa: E402

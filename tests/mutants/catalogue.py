@@ -697,7 +697,7 @@ MUTANTS = (
         "self.limit = limit",
         "self.limit = inf",
         QUICK_RUN,
-        file="priority.py",
+        file="schedule/priority.py",
     ),
     _mutant(
         "schedule/partitioned/reversed",
@@ -705,7 +705,7 @@ MUTANTS = (
         "self.index = bucket.index",
         "self.index = credit.count - 1 - bucket.index",
         QUICK_RUN,
-        file="priority.py",
+        file="schedule/priority.py",
     ),
     _mutant(
         "schedule/partitioned/alone",

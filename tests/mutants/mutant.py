@@ -41,9 +41,9 @@ class Mutant:
         return text.replace(self.old, self.new)
 
     def export(self, folder: Path) -> None:
-        """Copy the three packages, with the bug, into the new directory `folder`."""
+        """Copy the four packages, with the bug, into the new directory `folder`."""
         source = self.source()
-        packages = ("mpiddl", "bench", "theory")
+        packages = ("mpiddl", "mpiddl_extras", "bench", "theory")
         if folder.exists() or any(folder.resolve().is_relative_to(ROOT / p) for p in packages):
             raise ConfigurationError(f"cannot export to {folder}: name a new folder, as in out/bug")
         for package in packages:

@@ -20,7 +20,7 @@ from unittest.mock import patch
 
 from tests.mutants.mutant import Mutant
 
-PACKAGES = ("mpiddl", "bench")
+PACKAGES = ("mpiddl", "mpiddl_extras", "bench")
 _original_code = SourceFileLoader.get_code
 
 

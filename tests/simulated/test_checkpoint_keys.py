@@ -33,6 +33,7 @@ from mpiddl.layout import Layout
 from mpiddl.optim import optimizers
 from mpiddl.recipes import recipes
 from mpiddl.runtime.coordinator import Coordinator
+from mpiddl.system.extras import LIBRARY_PREFIXES
 from mpiddl.variant import Variant
 from tests.simulated.released_checkpoints import ARCHIVE, RESUMED, SAVED, VARIANTS, WORKERS
 from tests.simulated.test_ports import wait_for_both_ports
@@ -207,7 +208,7 @@ def classes_in_checkpoints(monkeypatch, folder: Path) -> set[type]:
         Encoder().encode(channel_types[name](Identity()).open(like, key), "")
     for name in optimizers:
         Encoder().encode(optimizers[name](0.1).open(like, (slice(0, 8),)), "")
-    return {cls for cls in found if cls.__module__.startswith("mpiddl.")}
+    return {cls for cls in found if cls.__module__.startswith(LIBRARY_PREFIXES)}
 
 
 def test_every_built_in_class_in_a_checkpoint_has_keys(monkeypatch, tmp_path):
@@ -219,7 +220,9 @@ def test_every_built_in_class_in_a_checkpoint_has_keys(monkeypatch, tmp_path):
 
 def assigned(cls: type) -> set[str]:
     """Return the attributes that the methods of `cls` and of its base classes assign."""
-    sources = [inspect.getsource(c) for c in cls.__mro__ if c.__module__.startswith("mpiddl.")]
+    sources = [
+        inspect.getsource(c) for c in cls.__mro__ if c.__module__.startswith(LIBRARY_PREFIXES)
+    ]
     nodes = [node for source in sources for node in ast.walk(ast.parse(textwrap.dedent(source)))]
     stores = [n for n in nodes if isinstance(n, ast.Attribute) and isinstance(n.ctx, ast.Store)]
     return {node.attr for node in stores if ast.unparse(node.value) == "self"}
@@ -229,7 +232,7 @@ def assigned(cls: type) -> set[str]:
 def test_every_attribute_has_a_key_or_is_transient(path: str):
     if path.startswith("pytorch"):
         pytest.importorskip("torch")
-    cls = pkgutil.resolve_name(f"mpiddl.{path}")
+    cls = pkgutil.resolve_name(f"mpiddl{'_extras' * path.startswith('pytorch')}.{path}")
     known = keys.keys_of(cls)
     assert assigned(cls) - known.transient == set(known.by_attribute)
 

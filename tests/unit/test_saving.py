@@ -188,7 +188,7 @@ def direct_writes(source):
 @pytest.mark.slow
 def test_all_of_the_source_saves_through_the_writer():
     found = {}
-    for package in ("mpiddl", "theory", "bench"):
+    for package in ("mpiddl", "mpiddl_extras", "theory", "bench"):
         for path in (ROOT / package).rglob("*.py"):
             source = path.read_text("utf-8")
             may_write = re.search(r"\.write_|open\(|\.save|\.to(file|_csv)", source)

@@ -9,9 +9,16 @@ from pathlib import Path
 
 import numpy as np
 
+from mpiddl.system import extras
+
 INSTALLED = {"site-packages", "dist-packages"}  # the folders of pip and of Debian
 # Tables and figures are made anew each time, so their code is not listed.
-SIMULATING = ("mpiddl", "bench.harness", "bench.compare.sweep.problems")
+SIMULATING = (
+    "mpiddl",
+    f"{extras.PACKAGE}.pytorch",
+    "bench.harness",
+    "bench.compare.sweep.problems",
+)
 
 
 def code_digest(plugins: Sequence[Path]) -> str:
@@ -20,7 +27,7 @@ def code_digest(plugins: Sequence[Path]) -> str:
     files.update(plugins)
 
     # Follow the imports of the user's files, but not those from one installed package to another.
-    seen = {*SIMULATING, "bench", *sys.stdlib_module_names}
+    seen = {*SIMULATING, "bench", extras.PACKAGE, *sys.stdlib_module_names}
     unread = list(plugins)
     while unread:
         for name in set(_imported_packages(unread.pop())) - seen:
@@ -37,7 +44,7 @@ def _source_files(name: str) -> list[Path]:
     """Return the file of a module, or those of a package; none if there is no such module."""
     try:
         spec = find_spec(name)
-    except ValueError:  # a module that was made at run time
+    except (ValueError, ModuleNotFoundError):  # made at run time, or of a missing package
         return []
     if spec is None:
         return []

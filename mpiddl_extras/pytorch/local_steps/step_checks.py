@@ -1,4 +1,4 @@
-"""What `DistributedOptimizer` checks around a local step; see also mpiddl_extras/launch/optimizers.py.
+"""What `DistributedOptimizer` checks around a local step; see also launch/optimizers.py.
 
 Local steps assume that each worker steps on its own, equally often, and goes on from the weights
 that an exchange leaves in the model. A script can break that without an error, in three ways:

@@ -13,6 +13,3 @@ loops that go wrong without an error, with the help of frozen.py.
 """
 
 from mpiddl_extras.pytorch.rule_optimizer.optimizer import RuleOptimizer as RuleOptimizer
-
-# A model that `torch.save` pickled whole under 0.8.0 to 0.11.0 names its hook by this path.
-from mpiddl_extras.pytorch.rule_optimizer.optimizer import _before_forward as _before_forward

@@ -24,6 +24,6 @@ Nonconvex and convex losses need three more:
 
 `last_iterate` builds on these three, for a bound that is a formula in mu.
 
-It all relies on the tracer in `mpiddl_extras.rules.runtime`: `recording`, `tracing`, `program`, `state`
+It all relies on the tracer in `rules.runtime`: `recording`, `tracing`, `program`, `state`
 and `isolation`.
 """

@@ -17,7 +17,8 @@ from types import CodeType, FrameType
 from typing import Any, TypeVar
 
 T = TypeVar("T")
-LIBRARIES = sys.stdlib_module_names | {"bench", "mpiddl", "theory"}  # besides installed packages
+# Besides installed packages.
+LIBRARIES = sys.stdlib_module_names | {"bench", "mpiddl", "mpiddl_extras", "theory"}
 PREFIXES = "EXTENDED_ARG", "PRECALL"  # of the instruction that follows
 CACHED_FUNCTIONS = 1024
 VARIABLE_ACCESSES = "_FAST", "_DEREF", "_GLOBAL"

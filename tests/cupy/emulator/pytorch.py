@@ -18,6 +18,7 @@ import numpy as np
 import torch
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from mpiddl.system.extras import LIBRARY_PREFIXES
 from mpiddl_extras.pytorch import tensors
 from tests.cupy.emulator import streams
 from tests.cupy.mock_runtime import counts
@@ -91,7 +92,7 @@ class _InStreamOrder(TorchDispatchMode):
 
 def _is_cuda(tensor):
     """Only mpiddl is told so: PyTorch would call the driver."""
-    return sys._getframe(1).f_globals["__name__"].startswith("mpiddl.")
+    return sys._getframe(1).f_globals["__name__"].startswith(LIBRARY_PREFIXES)
 
 
 def _tolist(tensor):
@@ -106,7 +107,7 @@ def emulated_cuda():
     as_array = tensors.as_array
     with ExitStack() as stack:
         for name, module in list(sys.modules.items()):
-            if name.startswith("mpiddl.") and vars(module).get("as_array") is as_array:
+            if name.startswith(LIBRARY_PREFIXES) and vars(module).get("as_array") is as_array:
                 stack.enter_context(patch.object(module, "as_array", _as_array))
         with_cuda = SimpleNamespace(**vars(torch) | replaced)
         stack.enter_context(patch.multiple(tensors, torch=with_cuda, current_stream=current_stream))

@@ -18,7 +18,7 @@ from mpiddl_extras.rules.runtime import messages, unsent
 torch = pytest.importorskip("torch")
 nn = torch.nn
 RuleOptimizer = mpiddl.pytorch.RuleOptimizer
-seeds = mpiddl_extras.pytorch.rule_optimizer.seeds
+seeds = pytest.importorskip("mpiddl_extras.pytorch.rule_optimizer.seeds")
 pytestmark = [
     pytest.mark.mpi(min_size=2),
     pytest.mark.enough(3),

@@ -1,0 +1,48 @@
+"""The table of what the package `mpiddl_extras` adds. Each part is imported when it is used."""
+
+from importlib import import_module
+from importlib.util import find_spec
+from typing import Any
+
+from mpiddl.errors import ConfigurationError
+
+PACKAGE = "mpiddl_extras"
+PARTS = {  # MODULE or MODULE:NAME in that package
+    "launch": "launch.command:main",
+    "theory prove": "rules.commands.prove.command:main",
+    "theory show": "claims.show:main",  # adds rules, variants and claims to the theorems
+    "theory ask, check": "logs.cli",
+    "bench --only bounds": "rules.commands.bounds.command:check_bounds",
+    "bench rule": "rules.commands.rule.command:rule",
+    "bench rule options": "rules.commands.parsers:add_rule",
+    "bench advise": "planning.advise.command:advise",
+    "bench advise options": "planning.parsers:add_advise",
+    "bench survey": "planning.survey.command:survey",
+    "bench survey options": "planning.parsers:add_survey",
+    "bench links": "measuring.links.command:links",
+    "bench links options": "measuring.parsers:add_links",
+    "bench machine": "measuring.machine:machine",
+    "bench machine options": "measuring.parsers:add_machine",
+    "bench peers": "measuring.peers.command:peers",
+    "bench peers options": "measuring.parsers:add_peers",
+    "bench speed": "measuring.speed.command:speed",
+    "bench sweep with PyTorch": "pytorch.problem.seeding:seeded",
+}
+# The modules that train: their classes are built in, and their lines are not the user's.
+LIBRARY_PREFIXES = ("mpiddl.", *(f"{PACKAGE}.{x}" for x in ("pytorch", "launch", "rules.runtime")))
+
+
+def are_installed() -> bool:
+    """Return whether the package is there."""
+    return find_spec(PACKAGE) is not None
+
+
+def load(part: str) -> Any:
+    """Import one of PARTS; ConfigurationError without the package."""
+    if not are_installed():
+        raise ConfigurationError(
+            f"this needs the package {PACKAGE}, which is missing: reinstall mpiddl"
+        )
+    module, _, name = PARTS[part].partition(":")
+    found = import_module(f"{PACKAGE}.{module}")
+    return getattr(found, name) if name else found
