@@ -10,10 +10,5 @@ symptoms           signs of a broken run that need no theorem
 check              the verdict by a theorem
 smoothing, baseline  the verdict against another run
 verdict, plot      the outcome of either, and its figure
-logs               the reader of training logs
-summary            the table and the page of all theorems
-tradeoffs, wall_clock  what communicating less costs in steps and saves in time
-
-This package may import `theory.curves` and the layers below that, and the library's code for
-reading and saving files.
+reading            the reader of training logs
 """
