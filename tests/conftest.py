@@ -16,6 +16,7 @@ from mpiddl.problems.fashion import FOLDER_ENV
 from mpiddl.system.malloc import retain_freed_memory
 from tests import budget
 from tests.durations import Recorder, id_without_group
+from tests.launcher import Job, launch
 from tests.sampling import FULL, omitted
 
 # Derivations take a quarter less time with a larger cache and fewer garbage collections.
@@ -24,7 +25,7 @@ gc.set_threshold(50_000)
 retain_freed_memory()  # as the bench does
 
 # Pytest explains a failed assert only in tests and in the modules named here.
-pytest.register_assert_rewrite("tests.mpi.sums", "tests.simulated.delivery_orders")
+pytest.register_assert_rewrite("tests.mpi.sums", "tests.mpiddl.delivery_orders")
 
 # Deterministic examples: one that fails on a single rank would hang the others.
 settings.register_profile("mpiddl", derandomize=True, database=None, deadline=None)
@@ -63,12 +64,12 @@ def pytest_pycollect_makeitem(
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]):
     """Group tests for xdist, then sample the cases that ``-k`` and ``-m`` have left.
 
-    MPI jobs run one after the other, and first, being the longest group. Other tests are grouped by
-    file, so that a module's fixtures are built once.
+    The MPI jobs of test_mpi.py and test_*_mpirun.py run one after the other, and first, being the
+    longest group. Other tests are grouped by file, so that a module's fixtures are built once.
     """
 
     def launches(item: pytest.Item) -> bool:
-        return item.path.parent.name == "launch" or item.path.stem == "test_mpi"
+        return item.path.stem.endswith("_mpirun") or item.path.stem == "test_mpi"
 
     items.sort(key=launches, reverse=True)
     for item in items:
@@ -141,3 +142,20 @@ def small_fashion_mnist(tmp_path_factory: pytest.TempPathFactory) -> Iterator[No
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(FOLDER_ENV, str(folder))
         yield
+
+
+@pytest.fixture
+def launch_program(tmp_path):
+    """Return a function that launches a program, and fails if its job never ends.
+
+    The program writes the file STARTED when the fault happens, if it does. Without a `timeout=`
+    the other ranks would wait for ever, so a job that ends was ended by the fault.
+    """
+
+    def run(program: str, ranks: int, *before: str, **extra: str) -> Job:
+        file = tmp_path / "program.py"
+        file.write_text(program)
+        variables = {"STARTED": str(tmp_path / "started"), **extra}
+        return launch(ranks, [*before, str(file)], extra=variables)
+
+    return run

@@ -7,8 +7,8 @@ import pytest
 
 from mpiddl import check_rate
 from tests.code_blocks import answers_to, blocks, commands, has_numbers
-from tests.launch.demo_driver import run_demos
 from tests.launcher import ROOT, launch
+from tests.mpiddl.reference.demo_driver import run_demos
 from tests.sampling import sweep
 
 pytestmark = pytest.mark.slow

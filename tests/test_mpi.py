@@ -21,18 +21,21 @@ INNER = [
 pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Python nor on PATH")
 
 
-PYTORCH = ["tests/mpi/pytorch", "tests/mpi/test_time_to_target.py"]
-RECIPES = "tests/mpi/pytorch/test_recipes_by_name.py"
+PYTORCH = [
+    "tests/mpi/mpiddl_extras/pytorch",
+    "tests/mpi/mpiddl_extras/measuring/peers/test_time_to_target.py",
+]
+RECIPES = "tests/mpi/mpiddl_extras/pytorch/test_recipes_by_name.py"
 TWO_RANKS = [  # these have tests that are skipped on more ranks
-    "tests/mpi/test_device_messages.py",
-    "tests/mpi/test_load_memory.py",
-    "tests/mpi/test_trainer_assignments.py",
+    "tests/mpi/mpiddl/comm/test_device_messages.py",
+    "tests/mpi/mpiddl/checkpoint/test_load_memory.py",
+    "tests/mpi/mpiddl/test_trainer_assignments.py",
 ]
 QUICK = [
-    "tests/mpi/test_cells.py",
-    "tests/mpi/test_collectives.py",
-    "tests/mpi/test_communicator.py",
-    "tests/mpi/test_long_vectors.py::test_blocks_change_no_model",
+    "tests/mpi/mpiddl/test_cells.py",
+    "tests/mpi/mpiddl/comm/test_collectives.py",
+    "tests/mpi/mpiddl/comm/test_communicator.py",
+    "tests/mpi/mpiddl/test_long_vectors.py::test_blocks_change_no_model",
 ]
 # `make test` runs QUICK and `make test-slow` these, so that every file runs, most of them on three
 # ranks. `make test-full` runs all on every number.
@@ -40,10 +43,23 @@ QUICK = [
 # file's second and third test, so `-n 2` runs them at once.
 FILES = {
     3: ["tests/mpi", *(f"--ignore={file}" for file in PYTORCH + QUICK)],
-    2: [*PYTORCH, *TWO_RANKS, "tests/mpi/test_shared.py", f"--ignore={RECIPES}"],
-    1: ["tests/mpi/test_communicator.py", "tests/mpi/test_bench.py", "tests/mpi/test_reduction.py"],
-    5: ["tests/mpi/test_parameter_server.py", "-k", "match_the_simulator or simulator_replays"],
-    8: ["tests/mpi/test_collectives.py", "-k", "groups or allgather"],
+    2: [
+        *PYTORCH,
+        *TWO_RANKS,
+        "tests/mpi/mpiddl/architecture/test_shared.py",
+        f"--ignore={RECIPES}",
+    ],
+    1: [
+        "tests/mpi/mpiddl/comm/test_communicator.py",
+        "tests/mpi/bench/test_bench.py",
+        "tests/mpi/mpiddl/runtime/test_reduction.py",
+    ],
+    5: [
+        "tests/mpi/mpiddl/architecture/test_parameter_server.py",
+        "-k",
+        "match_the_simulator or simulator_replays",
+    ],
+    8: ["tests/mpi/mpiddl/comm/test_collectives.py", "-k", "groups or allgather"],
 }
 
 

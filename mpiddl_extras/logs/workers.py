@@ -7,7 +7,7 @@ Idea    With a tuned step size, a step of n workers makes the fraction
         proportional to 1 + N / n, with N = n (1 - p) / p: N workers have half the efficiency of
         one. For a whole run, p is the mean over its steps.
 Quality The interval of N joins the sampling error with the error of this model, which
-        tests/theory/questions/worker_sweep.py measures. The probes of few workers often show only
+        tests/mpiddl_extras/logs/worker_sweep.py measures. The probes of few workers often show only
         that p is small. That gives a lower limit of N, and no estimate.
 """
 

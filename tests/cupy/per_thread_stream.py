@@ -14,8 +14,8 @@ from mpiddl.comm.watchdog import BACKGROUND
 from mpiddl.devices import cuda
 from mpiddl.reference import eager_allreduce
 from tests.cupy.emulator import streams
-from tests.launch.reference_driver import run_main
 from tests.launcher import wait_until
+from tests.mpiddl.reference.reference_driver import run_main
 
 PIPELINES = "ssp:1 / allreduce:ring", "ssp:1 / allreduce", "ssp:1 / allreduce / int8"
 

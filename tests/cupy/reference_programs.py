@@ -13,7 +13,7 @@ import numpy as np
 from mpi4py import MPI
 
 from mpiddl.reference import on_gpu
-from tests.launch.reference_driver import PROGRAMS, load, run_main
+from tests.mpiddl.reference.reference_driver import PROGRAMS, load, run_main
 
 STEPS = 8  # two periods; more steps would launch no other kernel
 SIZE = 20

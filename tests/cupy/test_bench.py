@@ -8,7 +8,7 @@ import re
 from bench.harness.variants import DEFAULT_PROBLEMS
 from tests.launcher import launch
 
-# Only the rows use the device. The other tables run on the CPU, where tests/launch checks them.
+# Only the rows use the device. The other tables run on the CPU, where tests/bench checks them.
 BENCH = """
 import atexit, runpy, sys
 from unittest.mock import patch

@@ -12,7 +12,7 @@ from mpiddl.compression.channels import parse_channel
 from mpiddl.optim import optimizers, sgd
 from tests.cupy.emulator import counting_only
 from tests.cupy.mock_runtime import MAX_LIVE_BYTES, counted
-from tests.simulated.test_block_means import mean_of_copies
+from tests.mpiddl.architecture.test_block_means import mean_of_copies
 
 SIZE = 25_000_000
 

@@ -7,8 +7,8 @@ import json
 import pytest
 
 from tests.code_blocks import blocks
-from tests.launch.reference_driver import PROGRAMS
 from tests.launcher import ROOT, launch
+from tests.mpiddl.reference.reference_driver import PROGRAMS
 
 CUDA_AWARE = {"MPIDDL_CUDA_AWARE": "1"}  # any MPI can read an emulated GPU's memory
 TOLERANCE = 1e-10

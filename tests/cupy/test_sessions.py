@@ -133,6 +133,6 @@ def test_launched_script(cuda_aware, tmp_path):
 def test_programs_use_their_freedoms_on_a_gpu():
     arguments = ["-m", "pytest", "-q", "--with-mpi", "-p", "no:cacheprovider"]
     selection = "short and (refused or undone)"
-    arguments += ["tests/mpi/test_freedoms.py", "-k", selection]
+    arguments += ["tests/mpi/mpiddl/test_freedoms.py", "-k", selection]
     job = launch(2, arguments, extra={"FREEDOMS_DEVICE": "cuda", "MPIDDL_TEST_FULL": "0"})
     assert job.code == 0, job.all

@@ -13,7 +13,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.optim import optimizers
 from tests import device_checks as checks
 from tests.launcher import launch
-from tests.simulated.test_half_sum import mean_of, updates
+from tests.mpiddl.architecture.test_half_sum import mean_of, updates
 
 pytestmark = pytest.mark.gpu
 SIZE = int(os.environ.get("GPU_CHECK_SIZE", 25_000_000))

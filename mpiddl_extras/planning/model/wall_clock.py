@@ -7,7 +7,7 @@ bound here has the form
 
 which decreases in T, so bisection finds the smallest T. `TUNED_BOUNDS` stores the three
 coefficients as strings in the notation of `theory.symbols`, because importing SymPy and the
-catalogue would dominate the run time of `advise`. tests/theory/questions/test_wall_clock.py checks
+catalogue would dominate the run time of `advise`. test_wall_clock.py checks
 them against the catalogue.
 """
 

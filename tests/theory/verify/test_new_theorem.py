@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.theory.questions.test_page import NO_IDEA, faults_of_outline, outline
+from tests.theory.rates.test_page import NO_IDEA, faults_of_outline, outline
 from theory.verify.check import check
 from theory.verify.report import verify
 from theory.verify.slopes import RATES

@@ -1,0 +1,162 @@
+"""Loops that would train wrongly unnoticed: `DistributedOptimizer` corrects or reports them."""
+
+from __future__ import annotations
+
+import pytest
+
+from mpiddl.errors import ConfigurationError
+from mpiddl.runtime.replicas import CHECK_INTERVAL
+from tests.mpi.mpiddl_extras.pytorch.small_network import (
+    distributed,
+    loss_of,
+    network,
+    replicas_are_equal,
+    train,
+    weights,
+)
+
+torch = pytest.importorskip("torch")
+nn = torch.nn
+pytestmark = [
+    pytest.mark.mpi(min_size=2),
+    pytest.mark.enough(3),
+    pytest.mark.filterwarnings("error", "ignore::mpiddl.architecture.excess.TrafficWarning"),
+]
+
+
+@pytest.mark.parametrize("variant", ["bsp", "bsp / allreduce:auto / ef+powersgd:1"])
+@pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])
+def test_replicas_that_differ_are_refused_on_all_ranks(comm, tmp_path, variant, dtype):
+    model, folder = network(dtype), comm.allgather(tmp_path)[0]
+    opt = distributed(model, variant)
+    train(model, opt, CHECK_INTERVAL)
+    opt.save(folder)
+    if comm.rank == 1:
+        model[2].bias.data[3] += 4
+    with pytest.raises(ConfigurationError, match=r"differ in save\(\)"):
+        opt.save(folder)
+    refusal = f"differ after step {2 * CHECK_INTERVAL}: 1 of 4"
+    with pytest.raises(ConfigurationError, match=refusal), opt:
+        train(model, opt, CHECK_INTERVAL)
+
+
+@pytest.mark.parametrize("dtype", [torch.float32, torch.float16, torch.bfloat16])
+def test_weights_that_one_rank_loads_are_refused_however_late(comm, dtype):
+    """The steps before the last comparison of equal bits allow no rounding errors."""
+    opt = distributed(model := network(dtype))
+    opt._exchange.steps = 10**6
+    train(model, opt, 1)
+    if comm.rank == 0:
+        model.load_state_dict({name: -value for name, value in model.state_dict().items()})
+    with pytest.raises(ConfigurationError, match="replicas of the model differ"), opt:
+        train(model, opt, 3)
+
+
+@pytest.mark.parametrize("variant", ["bsp", "local:2", "local:2 / ps", "local:2 / shared"])
+def test_a_change_after_the_last_step_is_refused_and_leaves_the_model(comm, variant):
+    opt = distributed(model := network(), variant)
+    train(model, opt, 2)
+    model[2].bias.data[3] += 1e-3 * (comm.rank == 1)
+    trained = weights(model)
+    with pytest.raises(ConfigurationError, match=r"1 of 4 parameters .* 2.bias on 1 of"):
+        opt.close()
+    assert torch.equal(weights(model), trained)
+
+
+def test_a_layer_that_one_rank_has_resized_is_refused(comm):
+    opt = distributed(model := network())
+    model[2].bias.data = model[2].bias.data[comm.rank :]
+    with pytest.raises(ConfigurationError, match="1 of 4 parameters"):
+        opt.close()
+
+
+def test_weights_that_one_rank_loads_after_the_last_step_are_not_refused(comm):
+    opt = distributed(model := network())
+    train(model, opt, 2)
+    if comm.rank == 0:
+        model.load_state_dict(network().state_dict())
+    with pytest.warns(UserWarning, match="differ in close"):
+        opt.close()
+
+
+@pytest.mark.parametrize("exporter", [0, 1])
+def test_a_conversion_on_one_rank_after_the_last_step_is_rounding(comm, exporter):
+    with distributed(model := network()) as opt:
+        train(model, opt, 2)
+        if comm.rank == exporter:
+            model.half()
+
+
+@pytest.mark.parametrize("dtype", [torch.float32, torch.float16, torch.bfloat16])
+def test_shifts_that_are_undone_are_rounding_in_each_dtype(comm, dtype):
+    with distributed(model := network(dtype)) as opt:
+        for _ in range(2 * CHECK_INTERVAL + 1):
+            for parameter in model.parameters():
+                noise = 0.1 * torch.randn_like(parameter)
+                parameter.data.add_(noise).sub_(noise)
+            train(model, opt, 1)
+    assert not replicas_are_equal(comm, model)
+
+
+@pytest.mark.parametrize("variant", ["bsp", "local:2"])
+def test_buffers_and_fused_optimizers_are_not_refused(comm, variant):
+    model = network().insert(1, nn.BatchNorm1d(10))
+    fused = torch.optim.AdamW(model.parameters(), fused=True)
+    with distributed(model, variant, fused, broadcast_buffers=False) as opt:
+        train(model, opt, CHECK_INTERVAL)
+    assert len(set(comm.allgather(model[1].running_mean.sum().item()))) == comm.size
+
+
+def test_frozen_parameters_that_differ_draw_one_warning_and_hide_no_other_difference(comm):
+    model = network()
+    model[0].bias.requires_grad_(False)
+    opt = distributed(model, "local:2")
+    model[0].bias.data += comm.rank
+    with pytest.warns(UserWarning, match="the frozen 0.bias") as caught:
+        train(model, opt, 2 * CHECK_INTERVAL)
+    assert len(caught) == 1
+    model[2].bias.data += comm.rank
+    with pytest.raises(ConfigurationError, match=r"2 of 4 parameters .* 2.bias"):
+        opt.close()
+
+
+@pytest.mark.parametrize("variant", ["bsp", "local:2"])
+@pytest.mark.parametrize("loaded", [{0}, {1}, {0, 1}])
+def test_optimizer_state_is_broadcast(comm, variant, loaded):
+    model = network(torch.bfloat16)
+    adam = torch.optim.Adam(model.parameters())
+    train(model, adam, (1 + comm.rank) * (comm.rank in loaded))
+
+    def moments():
+        return [one["exp_avg"].tolist() + [one["step"].item()] for one in adam.state.values()]
+
+    own = moments()
+    first = comm.allgather(own)[0]
+    with distributed(model, variant, adam) as opt:
+        assert moments() == (own if own and variant != "bsp" else first)
+        train(model, opt, 2)
+
+
+@pytest.mark.parametrize("variant", ["bsp", "local:2 / allreduce / int8"])
+def test_what_ddp_would_ignore_stays_with_its_rank(comm, variant):
+    model = network()
+    model.register_buffer("shard", torch.full((1 + comm.rank,), comm.rank))
+    model.register_buffer("common", torch.tensor(comm.rank))
+    model.own = nn.Parameter(torch.zeros(1 + comm.rank))
+    model._ddp_params_and_buffers_to_ignore = ["shard", "own"]
+    scaler = torch.amp.GradScaler("cpu")
+    with distributed(model, variant) as opt:
+        for _ in range(2):
+            opt.zero_grad()
+            scaler.scale(loss_of(model) + 5 * comm.rank * model.own.sum()).backward()
+            scaler.step(opt)
+            scaler.update()
+    assert model.shard.tolist() == (-model.own).tolist() == [comm.rank] * (1 + comm.rank)
+    assert model.common == 0
+
+
+def test_parameters_stay_aligned(comm):
+    with distributed(model := network(), "local:2") as opt:
+        train(model, opt, 2)
+        assert [one.data_ptr() % 16 for one in model.parameters()] == [0] * 4
+    assert replicas_are_equal(comm, model)
