@@ -53,7 +53,8 @@ def test_all_public_names_resolve():
 
 def test_missing_pytorch_error_gives_the_install_command(monkeypatch):
     monkeypatch.setitem(sys.modules, "torch", None)
-    monkeypatch.delitem(sys.modules, "mpiddl.pytorch", raising=False)
+    for name in "mpiddl.pytorch", "mpiddl_extras.pytorch":
+        monkeypatch.delitem(sys.modules, name, raising=False)
     with pytest.raises(ConfigurationError, match=r"pip install torch"):
         importlib.import_module("mpiddl.pytorch")
 
