@@ -3,6 +3,10 @@
 import sys
 from typing import TYPE_CHECKING, Any
 
+from mpiddl.system import extras
+
+extras.require()
+
 import mpiddl_extras.pytorch
 from mpiddl_extras.pytorch import DistributedOptimizer, init_process_group
 

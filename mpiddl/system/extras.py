@@ -1,12 +1,13 @@
 """The table of what the package `mpiddl_extras` adds. Each part is imported when it is used."""
 
 from importlib import import_module
-from importlib.util import find_spec
 from typing import Any
 
 from mpiddl.errors import ConfigurationError
+from mpiddl.system.packages import INSTALL_ROOT, import_own_packages, package_error
 
 PACKAGE = "mpiddl_extras"
+MISSING = f"this needs the package {PACKAGE}, which is missing: reinstall mpiddl"
 PARTS = {  # MODULE or MODULE:NAME in that package
     "launch": "launch.command:main",
     "theory prove": "rules.commands.prove.command:main",
@@ -33,16 +34,25 @@ LIBRARY_PREFIXES = ("mpiddl.", *(f"{PACKAGE}.{x}" for x in ("pytorch", "launch",
 
 
 def are_installed() -> bool:
-    """Return whether the package is there."""
-    return find_spec(PACKAGE) is not None
+    """Return whether the package lies beside `mpiddl`."""
+    return (INSTALL_ROOT / PACKAGE / "__init__.py").is_file()
+
+
+def why_unavailable() -> str | None:
+    """Return an error message if the package is missing, or a user's file hides it."""
+    return package_error(PACKAGE) if are_installed() else MISSING
+
+
+def require() -> None:
+    """Raise ConfigurationError unless the package can be imported."""
+    if reason := why_unavailable():
+        raise ConfigurationError(reason)
 
 
 def load(part: str) -> Any:
-    """Import one of PARTS; ConfigurationError without the package."""
-    if not are_installed():
-        raise ConfigurationError(
-            f"this needs the package {PACKAGE}, which is missing: reinstall mpiddl"
-        )
+    """Import one of PARTS, even beside a user's file with the package's name."""
+    import_own_packages([PACKAGE])
+    require()
     module, _, name = PARTS[part].partition(":")
     found = import_module(f"{PACKAGE}.{module}")
     return getattr(found, name) if name else found

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 
 from rich.console import Console
 
-from bench.output.schema import NONCONVEX
 from bench.predictions.table_rows import table_row
 from mpiddl.errors import ConfigurationError
 from mpiddl.recipes import recipes
@@ -23,9 +22,7 @@ from mpiddl_extras.rules.runtime.names import SHIPPED
 from theory.__main__ import main as theory_command
 from theory.catalogue import THEOREMS
 from theory.curves.coverage import NoTheorem
-from theory.rates.cells import order_of_cell
-from theory.rates.formats import typeset_order
-from theory.rates.methods import LOSSES, TABLE_OF_RATES
+from theory.rates.row import row_named, row_text
 from theory.verify.exposition import in_columns
 
 
@@ -89,20 +86,6 @@ def _show_claim(arguments: Namespace) -> None:
     print(answer.text(Console().width))
 
 
-def _row_text(row: str, width: int) -> str:
-    """Return the three cells of a row in the table of rates, each with its theorem."""
-    lines = [("method", f"{row}, in the table of rates")]
-    for losses in LOSSES:
-        rate = order_of_cell(row, losses)
-        lines.append(("theorem", f"{rate.theorem}, for {losses} losses and {rate.assumptions}"))
-        lines.append(("", f"order {typeset_order(rate)}"))
-    return (
-        f"{in_columns(lines, width)}\n\n"
-        "For the conditions and the bound: python -m mpiddl theory show THEOREM\n"
-        "For the letters and the other rows: python -m mpiddl theory rates"
-    )
-
-
 def _row_of_variant(name: str, workers: int) -> str | None:
     """Return the row of the table of rates to which a rule, a recipe or a variant belongs."""
     if name in SHIPPED and name not in EQUAL_VARIANTS:
@@ -130,16 +113,12 @@ def _show(arguments: Namespace) -> None:
     is_recipe = names_variant(name) and recipes.resolve(name)
     has_other_meaning = name in SHIPPED or name in THEOREMS or is_recipe
 
-    rows = {method.lower(): method for method in TABLE_OF_RATES}
-    row = rows.get(name.lower().removesuffix("*"))
-    if row and (name == row or not has_other_meaning):
-        print(_row_text(row, width))
-        if not has_other_meaning:
-            if arguments.steps:
-                print()
-                theory_command(["show", order_of_cell(row, NONCONVEX).theorem, "--steps"])
-            return
-        print()
+    row = row_named(name)
+    if row and not has_other_meaning:
+        theory_command(["show", name, *["--steps"] * arguments.steps])
+        return
+    if name == row:
+        print(row_text(name, width), end="\n\n")
     _show_algorithm(arguments, width)
 
 

@@ -18,13 +18,13 @@ from mpiddl_extras.logs.bound import (
     symbol_names,
 )
 from mpiddl_extras.logs.constants import (
-    InputError,
     describe,
     find_theorem,
     number_of_workers,
     validate,
     with_gam_for_lr,
 )
+from theory.common.errors import InputError
 from theory.statement import Measure
 from theory.symbols import sigma2_star, sigma_l1, workers, zeta2_star
 from theory.theorem import Theorem

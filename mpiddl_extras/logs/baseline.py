@@ -19,7 +19,6 @@ from operator import truediv
 
 import numpy as np
 
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.quantities import Curve, curve
 from mpiddl_extras.logs.reading.alternatives import Reading
 from mpiddl_extras.logs.reading.names import COSTS, QUANTITIES
@@ -28,6 +27,7 @@ from mpiddl_extras.logs.reading.steps import UNKNOWN_EPOCH_ADVICE
 from mpiddl_extras.logs.smoothing import SmoothedCurve, smooth
 from mpiddl_extras.logs.symptoms import find_bad_values, find_blowup, find_freeze, find_overflow
 from mpiddl_extras.logs.verdict import Finding, Verdict
+from theory.common.errors import InputError
 from theory.common.statistics import Estimate
 
 MAX_SLOWDOWN = 1.5

@@ -21,13 +21,7 @@ import numpy as np
 from mpiddl_extras.logs import symptoms
 from mpiddl_extras.logs.bound import INITIAL_ERRORS, STABILITY_MEASURES, Bound, symbol_names
 from mpiddl_extras.logs.comparison import Comparison, compare
-from mpiddl_extras.logs.constants import (
-    InputError,
-    find_theorem,
-    number_of_workers,
-    validate,
-    with_gam_for_lr,
-)
+from mpiddl_extras.logs.constants import find_theorem, number_of_workers, validate, with_gam_for_lr
 from mpiddl_extras.logs.fit import Exponent, Fit, fit
 from mpiddl_extras.logs.quantities import Conversion, Curve, choose_conversion, curve, factor_value
 from mpiddl_extras.logs.reading.names import QUANTITIES
@@ -42,6 +36,7 @@ from mpiddl_extras.logs.symptoms import (
 from mpiddl_extras.logs.trend import Trend, measure_trend
 from mpiddl_extras.logs.verdict import Finding, Verdict
 from theory.common.choices import INITIAL_SPREAD, NUM_WORKERS
+from theory.common.errors import InputError
 from theory.testbed import Floats
 from theory.theorem import Theorem
 

@@ -1,4 +1,4 @@
-"""The commands rates, table, page, ask and check. Each imports its slow modules when it runs."""
+"""The commands ask and check. Each imports its slow modules when it runs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from mpiddl.system.saving import atomic_write, is_stream, why_unwritable
-from mpiddl_extras.logs.constants import InputError, number, parse_constants
+from mpiddl_extras.logs.constants import number, parse_constants
+from theory.common.errors import InputError
 
 if TYPE_CHECKING:
     from mpiddl_extras.logs.reading.reader import Log
@@ -24,19 +25,6 @@ LARGE_LOG = 2_000_000  # bytes, which take seconds to read
 
 def add_commands(commands: Any) -> None:
     """Add the parsers to the result of `ArgumentParser.add_subparsers`."""
-    rates = commands.add_parser(
-        "rates", help="the table of rates: 17 methods on three kinds of loss"
-    )
-    table = commands.add_parser("table", help="rates by architecture, synchronization, compression")
-    formats = ("terminal", "markdown", "latex", "json")
-    for parser in (rates, table):
-        parser.add_argument("--format", type=str.lower, choices=formats, default="terminal")
-    table.add_argument(
-        "--report", type=Path, metavar="FILE", help="add the exponents from verify --json FILE"
-    )
-
-    commands.add_parser("page", help="print every theorem as Markdown with LaTeX formulas")
-
     ask = commands.add_parser(
         "ask",
         help="step size and iterations for your constants",
@@ -126,15 +114,6 @@ def add_commands(commands: Any) -> None:
         )
 
 
-def run(options: argparse.Namespace) -> int:
-    """Run one of COMMANDS and return its exit status."""
-    try:
-        return COMMANDS[options.command](options)
-    except InputError as error:
-        print(f"theory {options.command}: {error}", file=sys.stderr)
-        return 2
-
-
 def _print(output_format: str, lines: Iterable[tuple[str, str]], record: dict[str, Any]) -> None:
     from mpiddl_extras.logs.reading.reader import escaped
 
@@ -142,29 +121,6 @@ def _print(output_format: str, lines: Iterable[tuple[str, str]], record: dict[st
         print(json.dumps(json.loads(json.dumps(record), parse_constant=str), indent=1))
     else:
         print("\n".join(f"{label:<16} {escaped(text)}" for label, text in lines))
-
-
-def _rates(options: argparse.Namespace) -> int:
-    from theory.rates.rates import FORMATS
-
-    print(FORMATS[options.format]())
-    return 0
-
-
-def _table(options: argparse.Namespace) -> int:
-    from theory.rates.formats import FORMATS, read_exponents
-    from theory.rates.table import rows
-
-    exponents = read_exponents(options.report) if options.report else None
-    print(FORMATS[options.format](rows(), exponents))
-    return 0
-
-
-def _page(options: argparse.Namespace) -> int:
-    from theory.rates.page import page
-
-    print(page(partial(print, file=sys.stderr) if sys.stderr.isatty() else None))
-    return 0
 
 
 def _ask(options: argparse.Namespace) -> int:
@@ -279,4 +235,4 @@ def _plot(
     return {"plot": str(path)}
 
 
-COMMANDS = {"rates": _rates, "table": _table, "page": _page, "ask": _ask, "check": _check}
+COMMANDS = {"ask": _ask, "check": _check}

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
 
 from theory import catalogue
+from theory.common.errors import InputError
 from theory.common.evaluation import CompiledExpression, with_tolerance
 from theory.symbols import LOCALS, MEANING, RANGE, tauC, workers
 from theory.theorem import Theorem
@@ -33,10 +34,6 @@ CONSTANTS_OF_ORDERS = {  # letters of the printed orders, in lower case, and wha
 }
 MAX_ABS = 1e30
 MAX_VALUES = {"H": 1e5, "m": 100}  # local steps, and the period of a graph
-
-
-class InputError(ValueError):
-    """A question cannot be answered as asked; the message gives the cause and the remedy."""
 
 
 def _suggestion(name: str, known: Iterable[str]) -> str:

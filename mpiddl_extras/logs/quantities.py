@@ -14,8 +14,8 @@ import numpy as np
 import sympy as sp
 
 from mpiddl_extras.logs.bound import evaluate, symbol_names
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.reading.reader import LoggedSeries
+from theory.common.errors import InputError
 from theory.statement import Assumption, Measure
 from theory.symbols import L, d, mu
 from theory.testbed import Floats

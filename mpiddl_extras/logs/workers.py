@@ -19,8 +19,8 @@ from typing import NamedTuple
 import numpy as np
 from scipy.ndimage import uniform_filter1d
 
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.reading.reader import Log
+from theory.common.errors import InputError
 from theory.common.statistics import mean
 from theory.testbed import Floats
 

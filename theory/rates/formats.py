@@ -18,7 +18,7 @@ from rich.box import HORIZONTALS
 from rich.console import Console
 from rich.table import Table
 
-from mpiddl_extras.logs.constants import InputError
+from theory.common.errors import InputError
 from theory.common.latex import escape, latex
 from theory.rates.orders import ExponentialTerm, at_unit_scales
 from theory.rates.table import RateResult, RateRow

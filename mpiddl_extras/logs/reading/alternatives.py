@@ -15,7 +15,6 @@ from typing import NamedTuple
 import numpy as np
 
 from mpiddl.system.inputs.errors import escaped, quoted
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.reading.hints import splits_steps
 from mpiddl_extras.logs.reading.names import is_counter, is_held_out, is_other_metric
 from mpiddl_extras.logs.reading.points import MIN_REGULAR, Mask, Points, group_numbers
@@ -28,6 +27,7 @@ from mpiddl_extras.logs.reading.roles import (
 )
 from mpiddl_extras.logs.reading.units import MIN_UNIX_TIME
 from mpiddl_extras.logs.verdict import Finding
+from theory.common.errors import InputError
 from theory.testbed import Floats
 
 MAX_RUNS = 1000

@@ -21,7 +21,6 @@ from mpiddl.system.inputs.errors import (
     quoted_list,
 )
 from mpiddl.system.inputs.tables import Table, decode, read_bytes
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.reading.accounting import LossAccount
 from mpiddl_extras.logs.reading.alternatives import MAX_RUNS, Reading, other_readings
 from mpiddl_extras.logs.reading.arrays import arrays_as_text, holds_arrays
@@ -57,6 +56,7 @@ from mpiddl_extras.logs.reading.series import choice_of_bars, select_rows
 from mpiddl_extras.logs.reading.steps import count_rows, counter_hints, read_steps
 from mpiddl_extras.logs.reading.units import MIN_UNIX_TIME, read_costs
 from mpiddl_extras.logs.verdict import Finding
+from theory.common.errors import InputError
 from theory.testbed import Floats
 
 __all__ = ["COLUMNS", "Log", "LoggedSeries", "escaped", "read_log"]

@@ -9,8 +9,8 @@ from bench.inputs import datasets
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.inputs.graphs import read_graph
 from mpiddl.system.inputs.times import read_times
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.reading.reader import read_log
+from theory.common.errors import InputError
 
 VECTOR = np.array([4.0, 2.0, 2.0])
 MATRIX = np.eye(3)

@@ -6,8 +6,8 @@ import re
 import shlex
 from itertools import islice
 
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.reading.reader import read_log
+from theory.common.errors import InputError
 
 
 def points(log, role="loss"):

@@ -6,7 +6,6 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 
 from mpiddl_extras.logs.check import check
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.verdict import Verdict
 from tests.mpiddl_extras.logs.log_results import advised_readings, points
 from tests.mpiddl_extras.logs.log_samples import (
@@ -17,6 +16,7 @@ from tests.mpiddl_extras.logs.log_samples import (
     scripted_logs,
 )
 from tests.sampling import FULL
+from theory.common.errors import InputError
 
 pytestmark = pytest.mark.slow
 PLAINEST = {name: values[0] for name, values in SHAPES.items()}

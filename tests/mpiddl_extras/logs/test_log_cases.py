@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from mpiddl_extras.logs.constants import InputError
 from tests.mpiddl_extras.logs.log_results import hints, points
 from tests.mpiddl_extras.logs.log_texts import CURVE, csv, printed
+from theory.common.errors import InputError
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 PLAIN = "step {t} loss {y}"

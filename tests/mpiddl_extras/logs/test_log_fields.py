@@ -5,9 +5,9 @@ import shlex
 
 import pytest
 
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.reading.reader import read_log
 from tests.mpiddl_extras.logs.log_results import points
+from theory.common.errors import InputError
 
 CURVE = [(60 * count, round(12 / count, 4)) for count in range(1, 21)]
 COUNTED = [(count, loss) for count, (_, loss) in enumerate(CURVE, 1)]

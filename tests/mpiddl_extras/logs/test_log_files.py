@@ -8,10 +8,10 @@ import zipfile
 import numpy as np
 import pytest
 
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.reading.reader import read_log
 from tests.mpiddl_extras.logs.log_results import points
 from tests.mpiddl_extras.logs.log_texts import DOCUMENTS, POINTS, TEXTS, csv
+from theory.common.errors import InputError
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 

@@ -13,7 +13,6 @@ import pytest
 from mpiddl.system.inputs.tables import decode
 from mpiddl_extras.logs.baseline import against_baseline
 from mpiddl_extras.logs.check import check
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.reading.reader import Log, LoggedSeries, read_log
 from mpiddl_extras.logs.symptoms import find_bad_values, find_freeze
 from mpiddl_extras.logs.verdict import Verdict
@@ -21,6 +20,7 @@ from tests.mpiddl_extras.logs.log_results import hints, points
 from tests.mpiddl_extras.logs.log_samples import sample
 from tests.mpiddl_extras.logs.log_texts import CURVE, TEXTS, csv, printed
 from theory.__main__ import main
+from theory.common.errors import InputError
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.reading.reader import read_log
 from tests.mpiddl_extras.logs.log_results import points
+from theory.common.errors import InputError
 
 CURVE = [(count, round(2 / count, 4)) for count in range(1, 21)]
 COUNTS_ROUNDS = [

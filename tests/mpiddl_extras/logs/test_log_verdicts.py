@@ -5,11 +5,11 @@ import pytest
 
 from mpiddl_extras.logs.baseline import against_baseline
 from mpiddl_extras.logs.check import check
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.reading import formats
 from mpiddl_extras.logs.reading.reader import Log, LoggedSeries
 from tests.mpiddl_extras.logs.log_results import points
 from tests.mpiddl_extras.logs.noisy_curves import NOISES, alarms
+from theory.common.errors import InputError
 
 CURVE = [(10 * count, round(4 / count, 4)) for count in range(1, 61)]
 PLAIN = "step {step} loss {loss}"

@@ -8,11 +8,11 @@ import pytest
 import mpiddl
 from mpiddl_extras.logs.ask import add_measured_constants
 from mpiddl_extras.logs.check import check
-from mpiddl_extras.logs.constants import InputError
 from mpiddl_extras.logs.output import answer_lines
 from mpiddl_extras.logs.reading.reader import read_log
 from mpiddl_extras.planning.model import step_counts
 from theory.catalogue import THEOREMS
+from theory.common.errors import InputError
 from theory.questions.ask import ask
 
 pytestmark = pytest.mark.slow
