@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from bench.output.files import write_text
-from mpiddl.architecture.server import PUSH_TAG
+from mpiddl.architecture.server_messages import PUSH_TAG
 from mpiddl.errors import ConfigurationError
 from mpiddl.train import Run
 

@@ -11,8 +11,8 @@ Notation
         m_t: `mean_square`
         *: the elementwise product
 Cost    as ps; a server stores one copy of its shard per worker
-Differs from the paper: gradients are weighted by 1/n, as in server.py. b_i is the model as worker i
-decodes it, after any compression.
+Differs from the paper: gradients are weighted by 1/n, as in server_update.py. b_i is the model as
+worker i decodes it, after any compression.
 """
 
 from dataclasses import dataclass, field
@@ -22,7 +22,9 @@ from typing import ClassVar
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_gradients, require_staleness
 from mpiddl.architecture.parameter_server import ServerArchitecture
-from mpiddl.architecture.server import AsyncServer, Server, Shard
+from mpiddl.architecture.server_messages import Server
+from mpiddl.architecture.server_update import AsyncServer
+from mpiddl.architecture.shards import Shard
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Request
 from mpiddl.compression import Channel, ChannelState

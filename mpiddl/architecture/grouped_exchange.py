@@ -14,16 +14,16 @@ Update  mpiddl/architecture/grouped_exchange.py::GroupedServerExchange.apply tak
         mpiddl/architecture/grouped_exchange.py::GroupedGossipExchange.apply steps to the mixed one
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable, Generator
 from copy import copy
 from dataclasses import dataclass, replace
 from math import nan
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from mpiddl.architecture import Architecture, ExchangeContext
 from mpiddl.architecture.grouped import within_group
-from mpiddl.architecture.server import Server
-from mpiddl.architecture.worker import ServerExchange
 from mpiddl.arrays import Array, all_finite, namespace
 from mpiddl.comm import Communicator, Request
 from mpiddl.comm.collectives import tree
@@ -36,6 +36,10 @@ from mpiddl.event_log import RecorderProtocol
 from mpiddl.optim import apply_optimizer
 from mpiddl.replica import BucketState, Exchange
 from mpiddl.synchronization import Synchronization
+
+if TYPE_CHECKING:  # so that an all-reduce loads no servers
+    from mpiddl.architecture.server_messages import Server
+    from mpiddl.architecture.worker import ServerExchange
 
 
 def require_whole_rounds(

@@ -28,7 +28,7 @@ from mpiddl.architecture.messages import (
     sent_message,
     write_message,
 )
-from mpiddl.architecture.server import shards
+from mpiddl.architecture.shards import shards
 from mpiddl.arrays import Array, all_finite, ceil_div, defensive_copy, namespace
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import Allgather

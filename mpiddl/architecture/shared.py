@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
-from mpiddl.architecture.server import shards
+from mpiddl.architecture.shards import shards
 from mpiddl.arrays import block_slices
 from mpiddl.comm.collectives.barrier import barrier
 from mpiddl.comm.engine import Wait

@@ -8,8 +8,8 @@ Notation
         tau: `delay`, updates between read and write
 Cost    as ps
 Differs from the paper: every push is an update (n-softsync), so tau counts pushes. The weight
-1 / max(1, tau) replaces the 1/n of server.py; for equally fast workers tau = n - 1. Updates of
-several local steps are weighted the same way.
+1 / max(1, tau) replaces the 1/n of server_update.py; for equally fast workers tau = n - 1.
+Updates of several local steps are weighted the same way.
 """
 
 from dataclasses import dataclass
@@ -18,7 +18,9 @@ from typing import ClassVar
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_staleness
 from mpiddl.architecture.parameter_server import ServerArchitecture
-from mpiddl.architecture.server import AsyncServer, Server, Shard
+from mpiddl.architecture.server_messages import Server
+from mpiddl.architecture.server_update import AsyncServer
+from mpiddl.architecture.shards import Shard
 from mpiddl.compression import Channel
 from mpiddl.optim import Optimizers
 from mpiddl.optim.weight_decay import apply_fraction

@@ -12,7 +12,7 @@ from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.grouped import GroupedAverager, leader_context
 from mpiddl.architecture.means import Averager
 from mpiddl.architecture.scatter import ShardedChannel
-from mpiddl.architecture.server import shards
+from mpiddl.architecture.shards import shards
 from mpiddl.arrays import namespace
 from mpiddl.checkpoint.keys import keys_of
 from mpiddl.checkpoint.saved import SavedObject, Shards, copy_into, mean, refuse_resize, reshard

@@ -16,7 +16,6 @@ from numbers import Real
 from typing import Any
 
 from mpiddl.architecture.allreduce import AllReduce
-from mpiddl.architecture.parameter_server import ParameterServer
 from mpiddl.architecture.scatter import nested_compressors
 from mpiddl.architecture.shared import Shared
 from mpiddl.compression.signs import UnscaledSign
@@ -60,6 +59,8 @@ def shares_of(weights: Sequence[float | None], variant: Variant) -> tuple[float,
 
 def _obstacle(variant: Variant) -> str:
     """Return why scaled updates would not give the weighted mean, or "" if they do."""
+    from mpiddl.architecture.parameter_server import ParameterServer
+
     architecture = variant.architecture
     outer = variant.optimizers.outer
     if type(architecture) not in (AllReduce, ParameterServer, Shared):

@@ -9,7 +9,7 @@ Differs from the paper: follows Downpour SGD, with equal fetch and push interval
 
 Program mpiddl/reference/ssp_server.py::server, with --staleness inf;
         mpiddl/reference/eager_allreduce.py::train, on all-reduce
-Update  mpiddl/architecture/server.py::AsyncServer.apply_push applies an update on arrival
+Update  mpiddl/architecture/server_update.py::AsyncServer.apply_push applies an update on arrival
 """
 
 from dataclasses import dataclass, field

@@ -16,7 +16,7 @@ Program mpiddl/reference/ssp_server.py::server, on a server;
         mpiddl/reference/pipelined_allreduce.py::train, on all-reduce;
         mpiddl/reference/stale_gossip.py::train, with gossip
 Update  mpiddl/replica.py::BucketState.pull waits for the round that this file requires;
-        mpiddl/architecture/server.py::AsyncServer.apply_push applies an update on a server
+        mpiddl/architecture/server_update.py::AsyncServer.apply_push applies an update on a server
 """
 
 from dataclasses import dataclass, field

@@ -20,7 +20,6 @@ from mpiddl.architecture.allreduce import AllReduce, group_size
 from mpiddl.architecture.dcd import DCD
 from mpiddl.architecture.ecd import ECD
 from mpiddl.architecture.neighbours import GraphArchitecture
-from mpiddl.architecture.parameter_server import ServerArchitecture
 from mpiddl.architecture.scatter import nested_compressors, reduce_mode, uses_scatter
 from mpiddl.arrays import ceil_div
 from mpiddl.compression import Channel, Compressor, MessageKey, Unbiased
@@ -86,9 +85,9 @@ def _risks(variant: Variant, b: int, workers: int, rounds: int) -> list[str]:
     risks = []
 
     # A shard is compressed on its own.
-    if isinstance(architecture, ServerArchitecture):
+    if architecture.has_servers and (down := getattr(architecture, "down", "")):
         b = ceil_div(b, architecture.servers or senders)
-        risks.append(_delay_risk(parse_channel(architecture.down), b, "down=diff+int8"))
+        risks.append(_delay_risk(parse_channel(down), b, "down=diff+int8"))
     elif isinstance(architecture, AllReduce) and isinstance(channel.compressor, QSGD):
         form = reduce_mode(architecture.reduce, architecture.collective)
         if uses_scatter(form, channel.compressor, (), b, np.float32, senders):

@@ -20,7 +20,7 @@ import os, sys, time
 import numpy as np
 import mpiddl
 from mpi4py import MPI
-from mpiddl.architecture.server import Server
+from mpiddl.architecture.server_messages import Server
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.base import BaseProblem
 

@@ -78,7 +78,7 @@ def test_an_exception_on_one_rank_ends_the_job_with_one_message(run_program, wha
     cell, method, culprit = FAILING[what]
     job = run_program(
         f"""
-        from mpiddl.architecture.server import Server
+        from mpiddl.architecture.server_messages import Server
         this = job({cell!r}, rounds=10**6, eval_every=10**6)
         kind = type(this.problem) if {method!r} == "gradient" else Server
         usual, calls = getattr(kind, {method!r}), []

@@ -80,7 +80,7 @@ MUTANTS = (
         "count: float = len(sizes)",
         "count: float = self.comm.size",
         default_row("ps-2"),
-        file="architecture/server.py",
+        file="architecture/server_update.py",
     ),
     _mutant(
         "architecture/ps/asynchronous",
@@ -88,7 +88,7 @@ MUTANTS = (
         "nbytes), n, out=self.mean)",
         "nbytes), 1, out=self.mean)",
         default_row("asp"),
-        file="architecture/server.py",
+        file="architecture/server_update.py",
     ),
     _mutant(
         "architecture/ps/backup",

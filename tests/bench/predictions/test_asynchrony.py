@@ -15,7 +15,7 @@ from bench.rates.recursions import check_library
 from mpiddl.architecture import pairwise
 from mpiddl.architecture.eager import RoundStarter
 from mpiddl.architecture.graphs.standard import Ring
-from mpiddl.architecture.server import AsyncServer
+from mpiddl.architecture.server_update import AsyncServer
 from mpiddl.architecture.stale_gossip import ReceivedModels, StaleGossipExchange
 from mpiddl.architecture.topology import topologies
 from mpiddl.comm.collectives import allreduces

@@ -191,7 +191,7 @@ LATE_BUGS = {
     ),
     "server ignores a worker": (
         "ASP",
-        "architecture/server.py",
+        "architecture/server_update.py",
         "self.mean, self.pushes // n,",
         f"self.mean * (self.pushes // n < {LATE} or worker > 0), self.pushes // n,",
     ),

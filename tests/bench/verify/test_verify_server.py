@@ -12,7 +12,7 @@ from bench.harness.jobs import Job
 from bench.verify import server
 from bench.verify.runs import build, to_trajectory
 from bench.verify.selection import shortened, trial_specs
-from mpiddl.architecture.server import AsyncServer
+from mpiddl.architecture.server_update import AsyncServer
 from mpiddl.errors import ConfigurationError
 from tests.bench.verify.simulated_trials import failed, first, library_result
 from theory.testbed.recursions.events import SPEED_MODELS

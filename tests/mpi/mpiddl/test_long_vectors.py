@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl.architecture import architectures, server
+from mpiddl.architecture import architectures, server_memory
 from mpiddl.compression import channel_types, compressors
 from mpiddl.layout import Layout
 from mpiddl.optim import optimizers
@@ -162,10 +162,10 @@ def test_blocks_change_no_model_of_other_components(train, text, depends_on_bloc
 
 @every_driver
 def test_a_wrong_divisor_for_blocks_is_found(train, depends_on_blocks, monkeypatch):
-    average = server._average
+    apply_mean = server_memory.apply_mean
 
-    def wrong_for_blocks(vectors, count, mean):
-        average(vectors, count + (mean.size <= BLOCK), mean)
+    def wrong_for_blocks(outer, x, pushes, count, mean, clock):
+        apply_mean(outer, x, pushes, count + (mean.size <= BLOCK), mean, clock)
 
-    monkeypatch.setattr(server, "_average", wrong_for_blocks)
+    monkeypatch.setattr(server_memory, "apply_mean", wrong_for_blocks)
     assert depends_on_blocks(train, mpiddl.Variant.parse("bsp / ps"))

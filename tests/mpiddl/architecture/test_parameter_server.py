@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mpiddl.architecture.server import shards
+from mpiddl.architecture.shards import shards
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError, Deadlock, Diverged, ProtocolError
 from mpiddl.event_log import EVENT_FIELDS, replay_order_of

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 
 from mpiddl import stragglers
-from mpiddl.architecture.server import Server
+from mpiddl.architecture.server_messages import Server
 from mpiddl.comm.simulated import Network
 from mpiddl.compression.draws import device_draws
 from mpiddl.errors import ConfigurationError, Diverged
