@@ -5,6 +5,7 @@ rounding if it may come from another CPU type. The simulation gives the time tha
 on a network. A second simulation lets that network determine the order.
 """
 
+from argparse import ArgumentParser as Parser
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -17,6 +18,7 @@ from bench.harness.network import resolve_network
 from bench.harness.recordings import Recording, load_all
 from bench.harness.root import communicator
 from bench.options import Options
+from bench.options.flags import add_network, add_plugin, add_result_folder
 from bench.output.console import open_console
 from bench.output.numbers import significant
 from bench.output.traces import write_trace
@@ -105,7 +107,36 @@ def trace_path(path: Path, name: str, several: bool) -> Path:
     return path.with_name(f"{path.stem}-{name}{path.suffix}") if several else path
 
 
-def replay(options: Options) -> None:
+@dataclass(frozen=True)
+class ReplayOptions(Options):
+    """The options of `replay`."""
+
+    out: Path  # the result folder
+    name: str | None = None  # the recording to replay
+    replay_network: str | None = None
+    trace: Path | None = None  # the trace file to write
+
+    @staticmethod
+    def add_arguments(parser: Parser) -> None:
+        """Declare the flags."""
+        add = parser.add_argument
+        add_result_folder(parser)
+        add_plugin(parser)
+        add("--run", dest="name", metavar="NAME", help="a recording in DIR/replays; default: all")
+        add_network(parser, default=None, dest="replay_network")
+        add(
+            "--trace",
+            type=Path,
+            metavar="FILE",
+            help="write a trace of each run for ui.perfetto.dev",
+        )
+
+    def execute(self) -> None:
+        """Run the command."""
+        replay(self)
+
+
+def replay(options: ReplayOptions) -> None:
     """Replay on rank 0, while the other ranks sleep; exit with code 1 if a replay differs."""
     with communicator() as comm:
         text = options.replay_network
@@ -114,9 +145,8 @@ def replay(options: Options) -> None:
         raise SystemExit(1)
 
 
-def _replay(options: Options, network: NamedNetwork | None) -> bool:
+def _replay(options: ReplayOptions, network: NamedNetwork | None) -> bool:
     """Replay, print the results and write traces; return whether all replays match."""
-    assert options.out is not None
     recordings = load_all(options.out, options.name)
     console = open_console()
     descriptions = (getattr(one.run.problem, "data_description", "") for one in recordings)

@@ -1,14 +1,35 @@
 """The command `report DIR`: rebuild report.html from a result folder."""
 
+from argparse import ArgumentParser as Parser
+from dataclasses import dataclass
+from pathlib import Path
+
 from bench.harness.root import communicator
 from bench.options import Options
+from bench.options.flags import add_result_folder
 
 
-def report(options: Options) -> None:
+@dataclass(frozen=True)
+class ReportOptions(Options):
+    """The options of `report`."""
+
+    out: Path  # the result folder
+
+    @staticmethod
+    def add_arguments(parser: Parser) -> None:
+        """Declare the flags."""
+        add_result_folder(parser)
+
+    def execute(self) -> None:
+        """Run the command."""
+        report(self)
+
+
+def report(options: ReportOptions) -> None:
     """Write the report on rank 0 and print its path."""
     with communicator() as comm:
         first = comm.rank == 0
-    if first and options.out is not None:
+    if first:
         from bench.output.console import open_console
         from bench.report import write_report
 

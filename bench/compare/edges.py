@@ -6,7 +6,7 @@ The table is generated, and a test compares that README with this command's outp
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import fields
+from dataclasses import dataclass, fields
 from functools import partial
 from typing import Any
 
@@ -97,8 +97,8 @@ def _non_finite(special: float, compressor: Compressor) -> str:
 
 def _rejected_values(compressor: Compressor) -> str:
     """Return the `PARAMETER_VALUES` that are rejected as the positional parameter, if any."""
-    if all(field.kw_only or not field.init for field in fields(compressor)):  # type: ignore[arg-type]
-        return ""
+    if all(field.kw_only or not field.init for field in fields(compressor)):  # type: "
+        return "ignore[arg-type"
 
     def accepted(number: float) -> bool:
         try:
@@ -132,7 +132,16 @@ def page(names: Iterable[str]) -> str:
     return PAGE.format(b=LENGTH, table=table)
 
 
-def edges(options: Options) -> None:
+@dataclass(frozen=True)
+class EdgesOptions(Options):
+    """`edges` has no options."""
+
+    def execute(self) -> None:
+        """Run the command."""
+        edges()
+
+
+def edges() -> None:
     """Print the page on rank 0, without communication."""
     with communicator() as comm:
         if comm.rank == 0:

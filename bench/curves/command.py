@@ -9,10 +9,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import replace
 from functools import cache, partial
 from itertools import groupby, islice, pairwise
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from bench.harness.device import require_device
@@ -25,23 +23,21 @@ from bench.harness.runner import JobRunner
 from bench.harness.sources import shared_sources
 from bench.harness.sweep import round_up
 from bench.harness.variants import (
-    DEFAULT_PROBLEMS,
     VariantSpec,
     group_notices,
     resolve_auto_density,
 )
 from bench.inputs.dataset import Dataset
-from bench.inputs.memory import Host, MemoryDemand, check_memory
+from bench.inputs.memory import Host
 from bench.laws.runs import LawRun, run_law
-from bench.options import Options
+from bench.options.data import read_problems
 from bench.output.numbers import count
 from bench.perfmodel.cluster import NamedNetwork
 from bench.predictions import tables
 from bench.predictions.tables import ProblemTable
+from bench.run.options import RunOptions
 from mpiddl import stragglers
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems import problems
-from mpiddl.registry import unknown_message
 
 if TYPE_CHECKING:
     from bench.curves.judging import RowJudge
@@ -67,44 +63,10 @@ class _TrainedRow(NamedTuple):
     under_mpi: Execution
 
 
-def read_sources(options: Options, hosts: Sequence[Host] = ()) -> list[str | Dataset]:
-    """Return the registered names and the data sets that --problem gives; rank 0.
-
-    The data must fit into the memory of the `hosts`, which has one entry for each rank.
-    """
-    from bench.inputs.datasets import read
-
-    sources: dict[str, str | Dataset] = {}
-    for text in options.problems or DEFAULT_PROBLEMS:
-        if text in problems:
-            sources[text] = text
-            continue
-        if text.isidentifier() and not Path(text).exists():
-            cause = unknown_message("problem", text, problems)
-            raise ConfigurationError(f"{cause}; or name a data file")
-        data = read(
-            Path(text),
-            label=options.label,
-            loss=options.loss,
-            missing=options.missing,
-            ignore=options.ignored_columns,
-            scaling=options.features,
-        )
-        if data.name in sources or data.name in problems:
-            data = replace(data, name=f"{data.name}-{len(sources) + 1}")
-        sources[data.name] = data
-
-    if datasets := [source for source in sources.values() if isinstance(source, Dataset)]:
-        defaults = tables.default_specs(linear=True, quick=options.quick)
-        demand = MemoryDemand(
-            datasets,
-            workers=len(hosts),
-            variants=len(options.variant_specs or defaults),
-            has_laws=options.command == "run" and "laws" in options.run_parts,
-            is_replicated=options.sharding == "replicated",
-        )
-        check_memory(demand, hosts)
-    return [*sources.values()]
+def read_sources(options: RunOptions, hosts: Sequence[Host] = ()) -> list[str | Dataset]:
+    """Return the problems of the run, if it fits into the memory of the `hosts`; rank 0."""
+    specs = options.variant_specs or tables.default_specs(linear=True, quick=options.quick)
+    return read_problems(options, hosts, len(specs), has_laws="laws" in options.run_parts)
 
 
 def _step_size(table: ProblemTable, specs: Sequence[VariantSpec]) -> float:
@@ -120,7 +82,7 @@ def _step_size(table: ProblemTable, specs: Sequence[VariantSpec]) -> float:
 
 
 def select_rows(
-    comm: MPICommunicator, options: Options, network: NamedNetwork
+    comm: MPICommunicator, options: RunOptions, network: NamedNetwork
 ) -> tuple[list[Row], list[str]]:
     """Return all rows, and notices about the data and about omitted variants; collective.
 

@@ -29,14 +29,14 @@ from bench.harness.judge import Verdict
 from bench.harness.predict import cost_per_round
 from bench.harness.sweep import TunedTable
 from bench.harness.variants import VariantSpec
-from bench.options import Options
 from bench.output.schema import CurveRecord, ProblemSettings, with_synonyms
 from bench.perfmodel.cluster import NamedNetwork
+from bench.run.options import RunOptions
 from mpiddl.runtime.record import Curve
 
 
 def result_files(
-    options: Options,
+    options: RunOptions,
     machine: Mapping[str, Any],
     network: NamedNetwork,
     tables: Mapping[str, tuple[TunedTable, Sequence[TunedRow]]],

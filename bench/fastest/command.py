@@ -25,8 +25,8 @@ from bench.harness.pool import rank_pool
 from bench.harness.root import from_root
 from bench.harness.runner import JobRunner
 from bench.inputs.memory import hosts_of
-from bench.options import Options
 from bench.output.console import Progress
+from bench.run.options import RunOptions
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
@@ -101,7 +101,7 @@ def _targets(
     return best, losses[best]
 
 
-def requested_setting(comm: MPICommunicator, options: Options) -> Setting | None:
+def requested_setting(comm: MPICommunicator, options: RunOptions) -> Setting | None:
     """Return the setting of `--only fastest` on rank 0; collective, and raises on all ranks."""
     hosts = hosts_of(comm)
     setting = None

@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from time import perf_counter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from bench.claims import ClaimBudget, claims, verdicts
 from bench.curves.command import (
@@ -35,13 +35,14 @@ from bench.harness.runner import JobRunner
 from bench.harness.sweep import StepSizes, TableSettings, TunedTable, cached_problem, round_up
 from bench.harness.timelines import timelines
 from bench.harness.variants import DEFAULT_PROBLEMS, FULL_SEEDS, FULL_STEPS, VariantSpec
-from bench.options import Options
+from bench.options import FolderOptions
 from bench.output.console import Progress, open_console
 from bench.output.files import new_folder
 from bench.perfmodel.cluster import NamedNetwork
 from bench.perfmodel.machine import gradient_seconds
 from bench.predictions.tables import ProblemTable
 from bench.rates.command import measure_rates
+from bench.run.options import RunOptions
 from bench.run.replacing import check_run_folder
 from bench.schedules.command import measure_schedules
 from mpiddl.errors import ConfigurationError
@@ -61,9 +62,11 @@ MEASURE_ON_HOSTS = (
     "python -m mpiddl bench links --only scaling"
 )
 
+Saving = TypeVar("Saving", bound=FolderOptions)
+
 
 def _tables(
-    comm: MPICommunicator, options: Options, network: NamedNetwork
+    comm: MPICommunicator, options: RunOptions, network: NamedNetwork
 ) -> tuple[list[TunedTable], list[tuple[VariantSpec, str]]]:
     """Return the tables, and the default variants that cannot be run here; collective."""
     tables = list[TunedTable]()
@@ -103,7 +106,7 @@ def _memory(comm: MPICommunicator) -> dict[str, Any]:
     return {"peak_mb": {"rank 0": peaks[0], "others": max(peaks[1:], default=0.0)}}
 
 
-def _cells(options: Options, network: NamedNetwork) -> CellSweep | None:
+def _cells(options: RunOptions, network: NamedNetwork) -> CellSweep | None:
     """Return the synchronization x architecture sweep; None with --quick, --variant, --problem."""
     if not options.compares_cells:
         return None
@@ -112,7 +115,7 @@ def _cells(options: Options, network: NamedNetwork) -> CellSweep | None:
     return CellSweep(CellSettings(network.network, seed=options.seed))
 
 
-def with_folder(comm: MPICommunicator, options: Options, console: Any) -> Options:
+def with_folder(comm: MPICommunicator, options: Saving, console: Any) -> Saving:
     """Return the options with a new folder under out/, unless they name one; collective."""
 
     def create() -> Path | None:
@@ -128,7 +131,7 @@ def with_folder(comm: MPICommunicator, options: Options, console: Any) -> Option
     return replace(options, out=from_root(comm, create))
 
 
-def _claim_jobs(options: Options, budget: ClaimBudget) -> list[Job]:
+def _claim_jobs(options: RunOptions, budget: ClaimBudget) -> list[Job]:
     """Return the claims' validated jobs; this takes seconds, so check the variants first."""
     jobs = [job for name in options.claim_names for job in claims[name].jobs(budget)]
     validate_jobs(jobs)
@@ -156,7 +159,7 @@ def _part(name: str, runner: JobRunner, results: RunOutput | None) -> Iterator[N
 
 
 def _law_tables(
-    comm: MPICommunicator, options: Options, network: NamedNetwork, rows: list[Row]
+    comm: MPICommunicator, options: RunOptions, network: NamedNetwork, rows: list[Row]
 ) -> list[ProblemTable]:
     """Return the linear problems of `rows`, or of the rows that are left out; collective."""
     if not rows:
@@ -170,7 +173,7 @@ def _law_tables(
 
 
 def _curves(
-    comm: MPICommunicator, options: Options, network: NamedNetwork, budget: ClaimBudget
+    comm: MPICommunicator, options: RunOptions, network: NamedNetwork, budget: ClaimBudget
 ) -> int:
     """Make the tables of the default run; return the exit code on rank 0."""
     parts = options.run_parts
@@ -259,7 +262,7 @@ def _curves(
 
 
 def _full(
-    comm: MPICommunicator, options: Options, network: NamedNetwork, budget: ClaimBudget
+    comm: MPICommunicator, options: RunOptions, network: NamedNetwork, budget: ClaimBudget
 ) -> int:
     """Compare variants at tuned step sizes, and the `cells` table; return rank 0's exit code.
 
@@ -281,7 +284,7 @@ def _full(
     def train(title: str, jobs: list[Job]) -> Outcomes:
         return runner.run(title, [replace(job, device=options.device) for job in jobs])
 
-    def report(selected: Options) -> Report:
+    def report(selected: RunOptions) -> Report:
         from bench.run.report import FullRun, Report  # rank 0 only
 
         done = tables[: len(choices)]
@@ -316,7 +319,7 @@ def _full(
     return final.exit_code
 
 
-def run(options: Options) -> None:
+def run(options: RunOptions) -> None:
     """Run the variants, laws, bounds, rates and claims; collective.
 
     Invalid input raises on all ranks before training. Rank 0 exits with code 1 if a row or a claim

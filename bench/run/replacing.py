@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-from bench.options import Options
 from bench.output.files import check_folder
 from bench.output.ownership import (
     CELL_FILES,
@@ -12,6 +11,7 @@ from bench.output.ownership import (
     json_keys,
     require_own,
 )
+from bench.run.options import RunOptions
 from mpiddl.errors import ConfigurationError
 
 EXPONENTS = json_keys("method theorem term variable predicted")
@@ -44,7 +44,7 @@ PART_FILES = {
 }
 
 
-def check_run_folder(folder: Path, options: Options) -> None:
+def check_run_folder(folder: Path, options: RunOptions) -> None:
     """Raise ConfigurationError if this run would remove anything that it does not make anew."""
     check_folder(folder, RESULT_FILES | (CELL_FILES if options.compares_cells else {}))
     require_own(folder, REPORTED_FILES)

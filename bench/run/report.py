@@ -20,13 +20,13 @@ from bench.harness.judge import Decision
 from bench.harness.sweep import StepSizes, TunedTable
 from bench.harness.timelines.bars import Timeline
 from bench.harness.variants import FULL_SEEDS, VariantSpec, group_notices
-from bench.options import Options
 from bench.output.files import remove_pictures, write, write_text
 from bench.output.schema import with_synonyms
 from bench.perfmodel.cluster import NamedNetwork
 from bench.predictions import checks
 from bench.report import NAME, write_report
 from bench.report.checks import unfinished_page
+from bench.run.options import RunOptions
 from bench.run.tables import variants_table, verdicts_table
 from mpiddl.system.symlinks import remove_link
 
@@ -47,7 +47,7 @@ class FullRun:
 class Report:
     """Evaluates, prints and saves the results of a `--full` run."""
 
-    def __init__(self, options: Options, full_run: FullRun, network: NamedNetwork) -> None:
+    def __init__(self, options: RunOptions, full_run: FullRun, network: NamedNetwork) -> None:
         self.options = options
         self.full_run = full_run
         self.network = network

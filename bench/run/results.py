@@ -14,7 +14,6 @@ from bench.harness import answers
 from bench.harness.judge import Verdict
 from bench.harness.timelines.bars import Timeline
 from bench.harness.timelines.table import ScheduleRecord
-from bench.options import Options
 from bench.output.console import Progress
 from bench.output.rates import measured_verdicts
 from bench.output.schema import BoundRecord, ExponentRecord, LawRecord, SpeedupRecord
@@ -23,6 +22,7 @@ from bench.predictions.tables import ProblemTable
 from bench.report import NAME
 from bench.report.pictures import Renderer
 from bench.run.folder import ResultWriter
+from bench.run.options import RunOptions
 from bench.run.short_output import ShortPrinter
 from bench.run.tables import verdicts_table
 from bench.run.terminal import Printer
@@ -32,7 +32,11 @@ class RunOutput:
     """Prints and saves the rows, scaling laws, bounds and rates as they finish."""
 
     def __init__(
-        self, options: Options, console: Console, machine: Mapping[str, Any], network: NamedNetwork
+        self,
+        options: RunOptions,
+        console: Console,
+        machine: Mapping[str, Any],
+        network: NamedNetwork,
     ) -> None:
         self.options = options
         self.network = network

@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING, Any
 from bench.harness.header import print_header
 from bench.harness.jobs import Job, validate_jobs
 from bench.harness.root import communicator, from_root, require_folder
-from bench.options import Options
 from bench.output.ownership import json_keys
 from bench.verify.execution import LoggedProgress, MergedJobs, TrialRunner
+from bench.verify.options import VerifyOptions
 from bench.verify.runs import build
 from bench.verify.spec import TrialSpec
 from mpiddl.errors import ConfigurationError
@@ -34,14 +34,13 @@ if TYPE_CHECKING:
 RESULT_FILES = {"theory-report.json": json_keys("machine theorems")}
 
 
-def verify(options: Options) -> None:
+def verify(options: VerifyOptions) -> None:
     """Run all trials and report; collective.
 
     Invalid input raises on all ranks before the first run. Rank 0 exits with 1 if a check fails.
     """
     path = options.theory
     code = 0
-    assert path is not None
     with communicator() as comm:
         require_folder(comm, options.out, RESULT_FILES)
         theory: list[dict[str, Any]] = []  # filled on rank 0 only
@@ -101,7 +100,7 @@ def verify(options: Options) -> None:
 
 
 # These import SymPy, which only the ranks that call them should load.
-def _select(options: Options) -> dict[int, TrialSpec]:
+def _select(options: VerifyOptions) -> dict[int, TrialSpec]:
     from bench.verify.selection import select
 
     return select(options.only, options.quick)

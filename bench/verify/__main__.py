@@ -26,6 +26,7 @@ from bench.cli import parse
 from bench.output.files import check_folder, write
 from bench.output.ownership import Signature, json_keys
 from bench.verify import RESULT_FILES, overview, report, require_ranks, weights
+from bench.verify.options import VerifyOptions
 from bench.verify.selection import select
 from bench.verify.summary import Failure, Results, closing_lines
 from mpiddl.errors import ConfigurationError
@@ -82,6 +83,7 @@ def main(argv: Sequence[str]) -> int:
     own, passed_on = parser.parse_known_args(argv)
     arguments = ["verify", "--theory", str(THEORY_FILE), "--out", ".", *passed_on]
     options = parse(arguments)
+    assert isinstance(options, VerifyOptions)
     require_ranks(select(options.only, options.quick), own.ranks)
     if not shutil.which("mpirun"):
         raise ConfigurationError(

@@ -4,7 +4,9 @@ The schedule `merged` groups layers into messages. For that it needs each layer'
 and the cost of an all-reduce: alpha seconds, plus beta seconds per byte.
 """
 
-from dataclasses import replace
+from argparse import ArgumentParser as Parser
+from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -14,6 +16,7 @@ from bench.harness.network import measure_machine
 from bench.harness.root import from_root, require_writable
 from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
 from bench.options import Options
+from bench.options.flags import add_problem
 from bench.output.files import write_text
 from bench.perfmodel.machine import (
     REPETITIONS,
@@ -34,7 +37,27 @@ LAYERS = 8  # of the probe model
 ENTRIES = 256  # per layer
 
 
-def machine(options: Options) -> None:
+@dataclass(frozen=True)
+class MachineOptions(Options):
+    """The options of `machine`."""
+
+    problems: tuple[str]
+    out: Path | None = None  # for the times of the layers
+
+    @staticmethod
+    def add_arguments(parser: Parser) -> None:
+        """Declare the flags."""
+        parser.epilog = "Needs two ranks: mpirun -np 2 python -m mpiddl bench machine"
+        add_problem(parser, ("digits_mlp",), "problem to profile; default: digits_mlp")
+        parser.add_argument("--times", dest="out", type=Path, metavar="FILE",
+            help="save per-layer backward times for merged:FILE and planned:FILE")  # fmt: skip
+
+    def execute(self) -> None:
+        """Run the command."""
+        machine(self)
+
+
+def machine(options: MachineOptions) -> None:
     """Measure and print the times, and optionally save them for `merged`; collective."""
     with MPICommunicator() as comm:
         require_writable(comm, options.out)

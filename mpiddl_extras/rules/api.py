@@ -6,12 +6,12 @@ from os import PathLike, fspath
 from typing import NamedTuple, cast
 from warnings import warn
 
-from bench.curves.command import read_sources
 from bench.harness.sweep import round_up
 from bench.harness.variants import parse_spec, resolve_auto_density
 from bench.inputs.dataset import Dataset
 from bench.inputs.datasets import from_arrays
-from bench.options import FULL_BATCH, MAX_BATCH, MAX_SEEDS, MAX_STEPS, MIN_RUNS, Options
+from bench.options.data import DataOptions, read_problems
+from bench.options.values import MAX_SEEDS, MAX_STEPS
 from bench.perfmodel.cluster import named_network
 from bench.predictions import tables
 from mpiddl.arrays import Array
@@ -24,6 +24,7 @@ from mpiddl.system.validation import MAX_SIMULATED_RANKS, require_at_most
 from mpiddl.variant import Variant
 from mpiddl_extras.rules.runs.budget import Budget
 from mpiddl_extras.rules.runs.candidates import candidates, function_of, name_of, swept_workers
+from mpiddl_extras.rules.runs.choices import FULL_BATCH, MAX_BATCH, MIN_RUNS
 from mpiddl_extras.rules.runs.curves import CurveComparison, compare
 from mpiddl_extras.rules.runs.experiment import Experiment
 from mpiddl_extras.rules.runs.loading import Graphs, bsp_rule, make_rule, require_valid
@@ -473,8 +474,7 @@ def _source(problem: object, data: _Data, stacklevel: int = 3) -> str | Dataset:
         source = from_arrays(problem[0], problem[1], loss, features)
         has_unused_options = describes_table
     elif isinstance(problem, str | PathLike):
-        options = Options(
-            command="run",
+        options = DataOptions(
             problems=(fspath(problem),),
             label=None if label is None else str(label),
             loss=loss,
@@ -482,7 +482,7 @@ def _source(problem: object, data: _Data, stacklevel: int = 3) -> str | Dataset:
             ignored_columns=[ignored] if isinstance(ignored, str) else [*map(str, ignored)],
             features=features,
         )
-        (source,) = read_sources(options)
+        (source,) = read_problems(options)
         describes_data = describes_table or loss is not None or features is not None
         has_unused_options = isinstance(source, str) and describes_data
     else:

@@ -9,10 +9,10 @@ import pytest
 
 from bench.cli import parse
 from bench.harness.variants import NAMED_VARIANTS, VariantSpec, parse_spec
-from bench.options import Options
 from bench.perfmodel.cluster import bundled_clusters, read
 from mpiddl.recipes import recipes
 from mpiddl_extras.planning.advise.command import scenario_of
+from mpiddl_extras.planning.advise.options import AdviseOptions
 from mpiddl_extras.planning.model.methods import methods
 
 
@@ -29,7 +29,7 @@ def test_row_names_parse_back():
 @pytest.mark.parametrize("seed", range(4))
 def test_advised_methods_parse_back(seed):
     rng = random.Random(seed)
-    options = Options("advise", model="vgg16", nodes=rng.randint(2, 64))
+    options = AdviseOptions(model="vgg16", nodes=rng.randint(2, 64))
     for method in methods(scenario_of(options, read(rng.choice([*bundled_clusters().values()])))):
         full, short = parse_spec(method.text).parsed, parse_spec(method.short_name).parsed
         architecture = full.architecture

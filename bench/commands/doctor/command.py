@@ -5,7 +5,7 @@ import shutil
 import sys
 import time
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from bench.commands.doctor.checks import Finding, findings
 from bench.commands.doctor.probe import (
@@ -27,7 +27,16 @@ GRACE_SECONDS = 5.0  # for rank 0 to print before another rank's failure ends th
 STYLES = {"ok": "green", "note": "dim", "warning": "yellow", "error": "bold red"}
 
 
-def doctor(options: Options) -> None:
+@dataclass(frozen=True)
+class DoctorOptions(Options):
+    """`doctor` has no options."""
+
+    def execute(self) -> None:
+        """Run the command."""
+        doctor()
+
+
+def doctor() -> None:
     """Print the findings; raise SystemExit with code 1 if MPI is missing or does not start."""
     try:
         library = launcher.library_name(launcher.library_version())

@@ -1,5 +1,6 @@
 """The `cells` command: compare each cell (synchronization x architecture) in simulated time."""
 
+from bench.compare.cells.options import CellsOptions
 from bench.compare.cells.runs import CellSettings, CellSweep
 from bench.harness.header import print_header
 from bench.harness.jobs import validate_jobs
@@ -8,14 +9,13 @@ from bench.harness.root import communicator, from_root, require_folder
 from bench.harness.runner import JobRunner
 from bench.harness.sweep import cached_problem
 from bench.harness.variants import step_size_grid
-from bench.options import Options
 from bench.output.console import Progress
 from bench.output.ownership import CELL_FILES
 from mpiddl.comm.simulated import Network
 from mpiddl.stragglers import parse
 
 
-def cells(options: Options) -> None:
+def cells(options: CellsOptions) -> None:
     """Run the comparison on all ranks and print the table on rank 0; collective."""
     parse(options.stragglers, options.seed)  # validate before starting MPI
     with communicator() as comm:
@@ -45,7 +45,7 @@ def cells(options: Options) -> None:
             console.print(f"\nwritten to {options.out}: {names}", markup=False)
 
 
-def _setting(options: Options, network: Network) -> CellSettings:
+def _setting(options: CellsOptions, network: Network) -> CellSettings:
     problem = (options.problems or (CellSettings.problem,))[0]
     grid = options.grid or step_size_grid(cached_problem(problem, options.workers, options.seed))
     return CellSettings(

@@ -1,11 +1,11 @@
 """The `compressors` command: train on all ranks, then measure and report on rank 0."""
 
+from bench.compare.compressors.options import CompressorsOptions
 from bench.compare.compressors.runs import CompressorSweep
 from bench.harness.header import print_header
 from bench.harness.jobs import validate_jobs
 from bench.harness.root import communicator, from_root, require_folder
 from bench.harness.runner import JobRunner
-from bench.options import Options
 from bench.output.console import Progress
 from bench.output.ownership import PANELS, json_keys
 from mpiddl_extras.measuring.speed.compressors import typical_specs
@@ -20,7 +20,7 @@ RESULT_FILES = {
 }
 
 
-def compressors(options: Options) -> None:
+def compressors(options: CompressorsOptions) -> None:
     """Report the guarantee, cost and training loss of every compressor; collective."""
     with communicator() as comm:
         require_folder(comm, options.out, RESULT_FILES)

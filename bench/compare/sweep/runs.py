@@ -24,7 +24,7 @@ from bench.harness.variants import (
     resolve_auto_density,
     step_size_grid,
 )
-from bench.options import MAX_STEPS
+from bench.options.values import MAX_STEPS
 from bench.output.schema import TEST_ACCURACY
 from mpiddl import stragglers
 from mpiddl.comm.simulated import Network

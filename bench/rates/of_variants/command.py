@@ -12,7 +12,6 @@ from bench.harness.header import print_header
 from bench.harness.pool import rank_pool
 from bench.harness.root import from_root, require_folder
 from bench.harness.variants import Count
-from bench.options import Options
 from bench.output import variant_rates as output
 from bench.output.console import Progress
 from bench.output.files import write, write_text
@@ -20,6 +19,7 @@ from bench.output.ownership import PANELS, VARIANT_RATES
 from bench.output.variant_rates import VARIANT_RATES_FILE, VariantRates
 from bench.rates.of_variants.runs import run_trial
 from bench.rates.of_variants.study import VariantStudy
+from bench.run.options import RunOptions
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
@@ -33,8 +33,8 @@ PICTURE_FILE = "variant_rates.svg"
 
 def measure_variants(
     comm: MPICommunicator,
-    options: Options,
-    with_folder: Callable[[MPICommunicator, Options, Console | None], Options],
+    options: RunOptions,
+    with_folder: Callable[[MPICommunicator, RunOptions, Console | None], RunOptions],
 ) -> None:
     """Print and save the rates of each --variant; collective."""
     studies = from_root(comm, partial(_plan, options))
@@ -69,7 +69,7 @@ def measure_variants(
             say(f"\nwritten: {', '.join(map(str, files))}")
 
 
-def _plan(options: Options) -> list[VariantStudy]:
+def _plan(options: RunOptions) -> list[VariantStudy]:
     steps = options.steps or STEPS[options.quick]
     workers = options.simulated_workers
     return [VariantStudy(spec, steps, options.seed, workers) for spec in options.variant_specs]

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from bench.harness.variants import AUTO_TOPK, VariantSpec
-from bench.options import MAX_STEPS
+from bench.options.values import MAX_STEPS
 from bench.output.schema import ADDED, LEADING, NONCONVEX
 from bench.output.variant_rates import Point, ProvedPowers, VariantRates
 from bench.rates.errors import at_best_step_size

@@ -35,7 +35,7 @@ def _bandwidth(text: str) -> str:
 
 
 def _parser() -> argparse.ArgumentParser:
-    from bench.options import parse_int  # needs NumPy, which `main` has checked for
+    from bench.options.values import parse_int  # needs NumPy, which `main` has checked for
 
     parser = argparse.ArgumentParser(
         prog="python -m mpiddl_extras.measuring.cluster",

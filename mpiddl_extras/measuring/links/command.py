@@ -6,7 +6,6 @@ from bench.harness.header import print_header
 from bench.harness.network import measure_machine
 from bench.harness.root import require_writable
 from bench.harness.timelines.table import print_schedules
-from bench.options import Options
 from bench.output.numbers import count
 from bench.perfmodel.machine import MachineCosts
 from mpiddl.comm.mpi import MPICommunicator
@@ -17,6 +16,7 @@ from mpiddl_extras.measuring.links.allreduce import EXTRAPOLATED, time_auto, tim
 from mpiddl_extras.measuring.links.compression import time_compression
 from mpiddl_extras.measuring.links.counters import compare_byte_counts
 from mpiddl_extras.measuring.links.hosts import Placement, find_placement
+from mpiddl_extras.measuring.links.options import LinksOptions
 from mpiddl_extras.measuring.links.overlap import TableMeasurement, other_link_notice, time_overlap
 from mpiddl_extras.measuring.links.scaling.command import scaling
 from mpiddl_extras.measuring.speed.command import report_measurements
@@ -49,7 +49,7 @@ RUNNERS: dict[str, Check] = {
 }
 
 
-def links(options: Options) -> None:
+def links(options: LinksOptions) -> None:
     """Benchmark the links between hosts; rank 0 exits with code 1 if a check fails; collective."""
     if SCALING in options.only:
         scaling(options)

@@ -9,7 +9,6 @@ import numpy as np
 
 from bench.harness.header import print_header
 from bench.harness.root import from_root, require_folder, require_writable
-from bench.options import Options
 from bench.output.ownership import Signature
 from mpiddl.arrays import Array
 from mpiddl.comm.mpi import MPICommunicator
@@ -28,6 +27,7 @@ from mpiddl_extras.measuring.peers.slow_link import time_bsp, time_diloco
 from mpiddl_extras.measuring.peers.text import TEXT_PARTS, time_on_text
 from mpiddl_extras.measuring.peers.theirs import DDPTrainer, gloo
 from mpiddl_extras.measuring.peers.time_to_target import time_to_target
+from mpiddl_extras.measuring.peers_options import PeersOptions
 from mpiddl_extras.measuring.speed.command import report_measurements
 from mpiddl_extras.measuring.speed.measure import Measurement, limits_apply, summarize
 
@@ -43,7 +43,7 @@ DEFAULT_TEXT_FILES = {
 }
 
 
-def peers(options: Options) -> None:
+def peers(options: PeersOptions) -> None:
     """Compare on all ranks; rank 0 prints, and exits with code 1 if a limit is exceeded."""
     with MPICommunicator() as comm:
         parts = _parts(comm, options.only)

@@ -7,7 +7,6 @@ from typing import Any
 
 from bench.harness.header import print_header
 from bench.harness.root import require_writable
-from bench.options import Options
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
 from mpiddl_extras.measuring.speed.auto import time_auto
@@ -16,11 +15,12 @@ from mpiddl_extras.measuring.speed.comparison import time_ef21
 from mpiddl_extras.measuring.speed.compressors import time_compressors
 from mpiddl_extras.measuring.speed.exchanges import time_exchanges
 from mpiddl_extras.measuring.speed.measure import Measurement
+from mpiddl_extras.measuring.speed.options import SpeedOptions
 from mpiddl_extras.measuring.speed.rounds import time_rounds
 from mpiddl_extras.measuring.speed.simulator import growth_with_workers, message_rate
 
 
-def speed(options: Options) -> None:
+def speed(options: SpeedOptions) -> None:
     """Measure on all ranks; rank 0 prints, and exits with code 1 if a limit is exceeded."""
     with MPICommunicator() as comm:
         if comm.size == 1:

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 from bench.harness.header import print_header
 from bench.harness.network import resolve_network
 from bench.harness.root import communicator, from_root, require_folder
-from bench.options import Options
 from bench.output.console import open_console
 from bench.output.ownership import json_keys
 from bench.perfmodel.cluster import (
@@ -31,6 +30,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.stragglers import StragglerModel, stragglers
 from mpiddl.system.validation import MAX_WORKERS, require_at_most
 from mpiddl_extras.planning.advise.advice import Advice
+from mpiddl_extras.planning.advise.options import AdviseOptions
 from mpiddl_extras.planning.model.methods import Scenario, candidate_compressors
 from mpiddl_extras.planning.model.ranking import Goal
 
@@ -44,7 +44,7 @@ SHAPES_WARNING = (
 )
 
 
-def advise(options: Options) -> None:
+def advise(options: AdviseOptions) -> None:
     """Print the recommendation on rank 0; other ranks only help to measure the network."""
     with communicator() as comm:
         require_folder(comm, options.out, {"advice.json": json_keys("cluster advised plain")})
@@ -89,7 +89,7 @@ def _cluster(comm: MPICommunicator, text: str) -> Cluster:
     return Cluster(network.name, network.network, nodes=nodes, has_own_gamma=has_own_gamma)
 
 
-def scenario_of(options: Options, cluster: Cluster) -> Scenario:
+def scenario_of(options: AdviseOptions, cluster: Cluster) -> Scenario:
     """Build the setting; workers are GPUs unless --device or the network's gamma says otherwise."""
     link = cluster.link
     if options.worker_device == "cpu":
@@ -103,7 +103,7 @@ def scenario_of(options: Options, cluster: Cluster) -> Scenario:
     return Scenario(model, cluster, tuple(candidate_compressors(model.layout)), compute_times)
 
 
-def _resized(options: Options, cluster: Cluster) -> Cluster:
+def _resized(options: AdviseOptions, cluster: Cluster) -> Cluster:
     """Return `cluster` with the sizes that --nodes and --gpus give."""
     nodes = options.nodes or cluster.nodes
     if options.network == "nvlink":
@@ -141,7 +141,7 @@ def _straggler_model(text: str, default_seconds: float | None = None) -> Straggl
     return model
 
 
-def _given_seconds(options: Options) -> float | None:
+def _given_seconds(options: AdviseOptions) -> float | None:
     """Return the time of a step that --compute or --stragglers gives, if any."""
     if not options.stragglers or _omits_seconds(options.stragglers):
         return options.compute

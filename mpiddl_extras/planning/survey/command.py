@@ -2,9 +2,9 @@
 
 from bench.harness.header import print_header
 from bench.harness.root import communicator, from_root, require_folder
-from bench.options import Options
 from bench.output.ownership import PANELS, Signature
 from mpiddl_extras.planning.survey.fit import MODELS
+from mpiddl_extras.planning.survey.options import SurveyOptions
 from mpiddl_extras.planning.survey.results import SurveyResults, read_measurements
 
 RESULT_FILES = {
@@ -13,7 +13,7 @@ RESULT_FILES = {
 }
 
 
-def survey(options: Options) -> None:
+def survey(options: SurveyOptions) -> None:
     """Predict the survey's table."""
     with communicator() as comm:
         require_folder(comm, options.out, RESULT_FILES)

@@ -3,6 +3,7 @@
 | module                         | content                                                       |
 |--------------------------------|---------------------------------------------------------------|
 | `loading`, `setting`           | the rules of a file; the problem and the step size            |
+| `choices`                      | the values that the settings take, and their defaults         |
 | `named`, `derived`             | what a name means; the rule that a variant writes for itself  |
 | `lookup`                       | `theory_of`: from a name to its rule and its written theorem  |
 | `training`                     | a whole run, under MPI or in one process                      |

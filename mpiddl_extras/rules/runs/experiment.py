@@ -8,7 +8,6 @@ from typing import Any
 
 import numpy as np
 
-from bench.options import COST_UNITS, FULL_BATCH, RANKINGS, WEIGHTINGS
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem
 from mpiddl.problems.finite_sum import FiniteSum
@@ -18,6 +17,7 @@ from mpiddl.problems.synthetic import SyntheticProblem
 from mpiddl.registry import unknown_message
 from mpiddl_extras.rules.runs import comparison
 from mpiddl_extras.rules.runs.candidates import Candidate
+from mpiddl_extras.rules.runs.choices import COST_UNITS, FULL_BATCH, RANKINGS, WEIGHTINGS
 from mpiddl_extras.rules.runs.loading import Graphs, make_rule
 from mpiddl_extras.rules.runs.scoring import Curves
 from mpiddl_extras.rules.runs.setting import Setting, usual_step_size

@@ -12,7 +12,6 @@ from typing import Any
 
 import numpy as np
 
-from bench.options import METRICS
 from bench.predictions.adapters import linear_kind, linear_model
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
@@ -20,6 +19,7 @@ from mpiddl.problems import Problem
 from mpiddl.problems.penalty import NonconvexPenalty
 from mpiddl.registry import unknown_message
 from mpiddl_extras.rules.analysis.task import EVERY_WORKER, Task
+from mpiddl_extras.rules.runs.choices import METRICS
 
 ACCURACY_ROUNDING = 1e-12  # so that 95 of 100 rows meet the target 0.95
 

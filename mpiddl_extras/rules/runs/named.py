@@ -4,7 +4,6 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from bench.options import Options
 from mpiddl.architecture import architectures
 from mpiddl.compression import Shapes
 from mpiddl.compression.channels import parse_channel
@@ -15,6 +14,7 @@ from mpiddl.recipes import recipes
 from mpiddl.registry import fold_name
 from mpiddl.variant import Variant
 from mpiddl.variant.spelling import part_position
+from mpiddl_extras.rules.runs.choices import COMPRESSOR, GRAPH
 from mpiddl_extras.rules.runs.derived import (
     derived_rule,
     function_from,
@@ -122,10 +122,10 @@ def require_own_parts(
         return
 
     for rule in variants:
-        if graph and (are_typed or graph != Options.graph):
+        if graph and (are_typed or graph != GRAPH):
             if str(architectures.parse(f"gossip:{graph}")) != f"gossip:{rule.graph}":
                 raise _override_error(rule, "graph", graph)
-        if compressor and (are_typed or compressor != Options.compressor):
+        if compressor and (are_typed or compressor != COMPRESSOR):
             if str(parse_channel(compressor)) != rule.compressor:
                 raise _override_error(rule, "compressor", compressor)
 

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
-from bench.options import COST_UNITS
 from bench.output.console import DEFAULT_WIDTH
 from bench.output.numbers import format_short, size
 from bench.report.markup import Markup, element
@@ -24,6 +23,7 @@ from mpiddl.registry import unknown_message
 from mpiddl.system.inputs.errors import csv_text, escaped
 from mpiddl_extras.rules.runs import figure, notebook
 from mpiddl_extras.rules.runs.candidates import Candidate, options_of
+from mpiddl_extras.rules.runs.choices import COST_UNITS
 from mpiddl_extras.rules.runs.comparison import (
     NO_TARGET,
     TARGET,

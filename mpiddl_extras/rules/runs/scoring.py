@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from bench.options import COST_UNITS
 from mpiddl.arrays import Array
+from mpiddl_extras.rules.runs.choices import COST_UNITS
 from mpiddl_extras.rules.runs.setting import Setting
 from mpiddl_extras.rules.runs.training import MAX_ROUNDS_PER_STEP
 from mpiddl_extras.rules.runtime.execution import is_one_model

@@ -11,7 +11,7 @@ import numpy as np
 
 from bench.harness.variants import STEP_SIZE_GRIDS
 from bench.inputs.dataset import Dataset
-from bench.options import FULL_BATCH, MAX_SEEDS, MAX_STEPS
+from bench.options.values import MAX_SEEDS, MAX_STEPS
 from bench.predictions import tables
 from bench.predictions.adapters import objective_of
 from mpiddl.arrays import Array
@@ -28,6 +28,7 @@ from mpiddl.problems.sharding import DIRICHLET
 from mpiddl.registry import unknown_message
 from mpiddl_extras.rules.analysis.quadratic import QuadraticTask
 from mpiddl_extras.rules.analysis.task import Choices, Task
+from mpiddl_extras.rules.runs.choices import FULL_BATCH
 from mpiddl_extras.rules.runs.metrics import Metric, unpredicted_task
 from mpiddl_extras.rules.runtime.arrays import vector
 from mpiddl_extras.rules.runtime.execution import is_one_model

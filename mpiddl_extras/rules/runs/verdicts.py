@@ -7,10 +7,10 @@ from math import inf
 
 import numpy as np
 
-from bench.options import Options
 from bench.output.numbers import format_short
 from mpiddl.system.inputs.errors import escaped
 from mpiddl_extras.rules.runs.candidates import Candidate, is_shipped, options_of
+from mpiddl_extras.rules.runs.choices import COMPRESSOR
 from mpiddl_extras.rules.runs.comparison import TIE, Cost, final_ties, leaders
 from mpiddl_extras.rules.runs.experiment import Experiment
 from mpiddl_extras.rules.runs.scoring import Curves
@@ -110,7 +110,7 @@ def _options_of_other_compressors(
             is_chosen = "compressor" in getattr(candidate.function, "keywords", ())
         else:
             compressor = candidate.compressor or experiment.compressor
-            is_chosen = bool(result.curves.compressors) and compressor != Options.compressor
+            is_chosen = bool(result.curves.compressors) and compressor != COMPRESSOR
 
         trains = result.final_gap < setting.initial_gap
         succeeds = trains if setting.rank_by == "final" else result.reaches_target

@@ -13,10 +13,10 @@ from bench.curves.command import _step_size, _waves
 from bench.curves.judging import RowJudge
 from bench.harness.runner import simulate_job
 from bench.harness.variants import DEFAULT_PROBLEMS, full_specs, parse_spec
-from bench.options import Options
 from bench.perfmodel.cluster import NETWORKS
 from bench.predictions.study import run_study
 from bench.predictions.tables import default_specs
+from bench.run.options import RunOptions
 from bench.run.results import RunOutput
 from tests.bench.tables import table_of
 
@@ -42,7 +42,7 @@ def bench(folder, *names, grid=None, target=None):
     table = replace(table_of(steps=8))
     table.step_size = _step_size(table, specs)
     console = Console(file=StringIO(), width=100)
-    options = Options(command="run", out=folder, grid=grid, target=target, claims=())
+    options = RunOptions(out=folder, grid=grid, target=target, claims=())
     results, judge = RunOutput(options, console, {}, NETWORKS["10gbe"]), RowJudge(options)
     for plan in judge.plan([(table, spec) for spec in specs]):
         study = run_study(table, plan)

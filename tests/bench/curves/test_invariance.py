@@ -15,11 +15,11 @@ from bench.curves.timing import MAX_GRADIENTS, mean_seconds
 from bench.harness.runner import simulate_job
 from bench.harness.variants import parse_spec
 from bench.inputs import datasets
-from bench.options import Options
 from bench.predictions.checks import Status
 from bench.predictions.convergence import check_prediction
 from bench.predictions.reference import check_run
 from bench.predictions.study import run_study
+from bench.run.options import RunOptions
 from tests.bench.tables import table_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("error::RuntimeWarning")]
@@ -44,7 +44,7 @@ def judged(data, *names, grid=None):
     specs = [*map(parse_spec, names)]
     table = replace(table_of("logistic", 2, steps=16), source=data, _problems={}, _objectives={})
     table.step_size = _step_size(table, specs)
-    judge = RowJudge(Options("run", grid=grid, claims=()))
+    judge = RowJudge(RunOptions(grid=grid, claims=()))
     rows = []
     for plan in judge.plan([(table, spec) for spec in specs]):
         study = run_study(table, plan)

@@ -8,7 +8,7 @@ import pytest
 from bench.curves.command import read_sources
 from bench.inputs.dataset import Dataset
 from bench.inputs.memory import Host, MemoryDemand, check_memory
-from bench.options import Options
+from bench.run.options import RunOptions
 from mpiddl.errors import ConfigurationError
 
 
@@ -65,6 +65,6 @@ def test_the_files_of_a_run_must_fit_together(tmp_path):
     host = Host("host", ranks=8, cores=8, free_bytes=0)
     hosts = [host._replace(free_bytes=demand_of((2, 50), 8).minimum(host))] * 8
 
-    assert read_sources(Options(command="run", problems=(str(path),)), hosts)
+    assert read_sources(RunOptions(problems=(str(path),)), hosts)
     with pytest.raises(ConfigurationError, match="data, data-2: 8 rank"):
-        read_sources(Options(command="run", problems=(str(path), str(path))), hosts)
+        read_sources(RunOptions(problems=(str(path), str(path))), hosts)

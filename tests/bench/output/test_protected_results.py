@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from bench.__main__ import _execute_without_mpi as execute
-from bench.cli import COMMANDS, parse
+from bench.cli import parse
 from bench.harness.root import single_process
 from bench.output.ownership import locked
 from mpiddl.errors import ConfigurationError
@@ -33,14 +33,15 @@ def accepts(command, folder):
         raise Started
 
     options = parse([*command.split(), "--out", str(folder)])
-    name, _, function = COMMANDS[options.command].entry_point.partition(":")
-    module = import_module(name)
+    name = command.split()[0]
+    package = type(options).__module__.removesuffix(".options")
+    module = import_module(package if name == "verify" else f"{package}.command")
     first_step = {"run": "resolve_network", "advise": "_cluster", "verify": "_read"}
     with pytest.MonkeyPatch.context() as patch, single_process():
-        patch.setattr(module, first_step.get(options.command, "print_header"), start)
+        patch.setattr(module, first_step.get(name, "print_header"), start)
         patch.setattr("bench.rates.of_variants.command.print_header", start)
         try:
-            getattr(module, function)(options)
+            options.execute()
         except Started:
             return True
     return False

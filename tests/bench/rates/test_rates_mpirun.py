@@ -15,8 +15,7 @@ pytestmark = [
 ONE_ROW_AND_THE_RATES = """
 import sys
 from mpiddl.bench import main
-from bench import options
-from bench.run import command
+from bench.run import command, options
 from bench.predictions import tables
 
 default_specs = tables.default_specs

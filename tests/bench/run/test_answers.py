@@ -14,7 +14,6 @@ from bench import cli
 from bench.harness import answers
 from bench.harness.answers import RowVerdict
 from bench.harness.timelines.table import ScheduleRecord
-from bench.options import DEFAULT_PARTS, RUN_PARTS
 from bench.output import rates
 from bench.output.schema import (
     BoundRecord,
@@ -27,6 +26,7 @@ from bench.output.schema import (
 from bench.perfmodel.cluster import NETWORKS
 from bench.report.page import page
 from bench.report.results import ResultFolder
+from bench.run.options import DEFAULT_PARTS, RUN_PARTS
 from bench.run.results import RunOutput
 
 ROW = RowVerdict("data", "bsp", "HOLDS", "theory")

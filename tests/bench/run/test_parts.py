@@ -9,8 +9,8 @@ import pytest
 from rich.console import Console
 
 from bench import cli
-from bench.options import RUN_PARTS
 from bench.output.console import Progress
+from bench.run.options import RUN_PARTS
 from tests.launcher import HANG, environment, launch
 
 FILES = {part: f"{part}.json" for part in RUN_PARTS} | {"curves": "table.json"}

@@ -8,11 +8,11 @@ import sys
 import numpy as np
 import pytest
 
-from bench.options import Options
 from bench.predictions.tables import build_problem, problem_options
 from mpiddl.compression import MessageKey
 from mpiddl.compression.coding import DITHERS
 from mpiddl.rules import survey
+from mpiddl_extras.rules.runs.choices import COMPRESSOR, GRAPH
 from mpiddl_extras.rules.runs.loading import Graphs, make_rule
 from mpiddl_extras.rules.runs.setting import STEPS as DEFAULT_STEPS
 from mpiddl_extras.rules.runs.setting import Setting, usual_step_size
@@ -105,7 +105,7 @@ def job(setting, tmp_path_factory):
 
 @pytest.mark.parametrize("name", RULES)
 def test_a_rule_has_the_loss_and_bytes_of_the_bench_unless_there_is_a_bug(name, setting, job):
-    rule = make_rule(name, RULES[name], setting, Graphs(Options.graph), Options.compressor)
+    rule = make_rule(name, RULES[name], setting, Graphs(GRAPH), COMPRESSOR)
     curve = train(rule, setting).curve
     expected = pytest.approx([curve["loss"][-1], curve["bytes"][-1]], rel=1e-10)
     assert job["correct"][name] == expected

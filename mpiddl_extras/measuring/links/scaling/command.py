@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any
 
 from bench.harness.header import print_header
 from bench.harness.root import from_root, require_writable
-from bench.options import Options
 from bench.output.files import new_folder, write
 from bench.schedules.measuring import TimedRun, backward_times_file, time_under_mpi
 from bench.schedules.methods import MODELS, Setting, variant_of
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.saving import atomic_write
+from mpiddl_extras.measuring.links.options import LinksOptions
 from mpiddl_extras.measuring.links.scaling.plan import Plan, describe, make_plan, methods_on
 from mpiddl_extras.measuring.links.scaling.resources import by_host, is_used, measure_resources
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from mpiddl_extras.measuring.links.scaling.cells import Cell
 
 
-def scaling(options: Options) -> None:
+def scaling(options: LinksOptions) -> None:
     """Measure the table; rank 0 exits with code 1 if a method ends at a wrong model; collective."""
     with MPICommunicator() as world, by_host(world) as comm:
         takes_part = is_used(comm, options.server_hosts)
@@ -49,7 +49,9 @@ def scaling(options: Options) -> None:
         raise SystemExit(1)
 
 
-def _shared_plan(comm: MPICommunicator, used: MPICommunicator | None, options: Options) -> Plan:
+def _shared_plan(
+    comm: MPICommunicator, used: MPICommunicator | None, options: LinksOptions
+) -> Plan:
     """Return the plan that the `used` ranks make, or raise their error, on all; collective."""
     plan: Plan | ConfigurationError | None = None
     if used is not None:

@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 
 import numpy as np
 
-from bench.curves.command import read_sources
 from bench.harness.header import print_header
 from bench.harness.root import communicator, exclusive_folder, from_root, require_folder
 from bench.harness.sources import shared_sources
 from bench.inputs import plugins
-from bench.options import Options
+from bench.options.data import read_problems
 from bench.output.console import Progress
 from bench.output.ownership import Signature, json_keys, page_title
-from bench.predictions.tables import build_problem
+from bench.predictions.tables import build_problem, default_specs
 from bench.run.command import with_folder
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.inputs.errors import file_error
+from mpiddl_extras.rules.commands.rule.options import RuleOptions
 from mpiddl_extras.rules.runs import comparison
 from mpiddl_extras.rules.runs.candidates import (
     Candidate,
@@ -103,13 +103,13 @@ class _Job(NamedTuple):
     notes: Sequence[str]  # about the name that stands in the place of a file
 
 
-def rule(options: Options) -> None:
+def rule(options: RuleOptions) -> None:
     """Run and analyse the rules; collective. Rank 0 exits with code 1 if one of them fails."""
     with ExitStack() as until_saved:
         _run(options, until_saved)
 
 
-def _run(options: Options, until_saved: ExitStack) -> None:
+def _run(options: RuleOptions, until_saved: ExitStack) -> None:
     with communicator() as comm:
         until_saved.enter_context(exclusive_folder(comm, options.out))
         require_folder(comm, options.out, {"report.html": page_title("mpiddl bench rule")})
@@ -150,7 +150,7 @@ def _run(options: Options, until_saved: ExitStack) -> None:
         _report_findings(report, options, setting, findings, out)
 
 
-def _winners_target(options: Options, setting: Setting) -> float | None:
+def _winners_target(options: RuleOptions, setting: Setting) -> float | None:
     """Return the target of "which one when", or None if that table is not made."""
     if options.file or not setting.task or not 1 < setting.problem.workers <= MAX_COMPARED_WORKERS:
         return None
@@ -160,7 +160,7 @@ def _winners_target(options: Options, setting: Setting) -> float | None:
 def _analyse_all(
     comm: MPICommunicator,
     console: Console,
-    options: Options,
+    options: RuleOptions,
     setting: Setting,
     rules: Sequence[UserRule],
     notes: Sequence[str],
@@ -190,7 +190,11 @@ def _analyse_all(
 
 
 def _report_findings(
-    report: Report, options: Options, setting: Setting, findings: list[_Finding], out: Path | None
+    report: Report,
+    options: RuleOptions,
+    setting: Setting,
+    findings: list[_Finding],
+    out: Path | None,
 ) -> None:
     """Print and save the tables, and exit with code 1 if a rule has failed."""
     analyses = [finding.analysis for finding in findings]
@@ -210,7 +214,7 @@ def _report_findings(
         raise SystemExit(1)
 
 
-def _compares(options: Options) -> bool:
+def _compares(options: RuleOptions) -> bool:
     return options.against is not None or bool(options.swept_options)
 
 
@@ -262,7 +266,7 @@ def _on_every_rank(comm: MPICommunicator, function: Callable[[], T]) -> T:
     return _unless_any_failed(comm, _result_or_error(function))
 
 
-def _load(comm: MPICommunicator, options: Options) -> _Job:
+def _load(comm: MPICommunicator, options: RuleOptions) -> _Job:
     """Return what the options ask for; collective.
 
     The file runs first, since it may register the problem or a compressor.
@@ -273,7 +277,8 @@ def _load(comm: MPICommunicator, options: Options) -> _Job:
         text = from_root(comm, partial(plugins.read_source, path))
         module = _on_every_rank(comm, partial(plugins.execute, path, text))
 
-    (source,) = shared_sources(comm, partial(read_sources, options))
+    variants = len(default_specs(linear=True, quick=False))  # allow for the memory of a default run
+    (source,) = shared_sources(comm, partial(read_problems, options, variants=variants))
     if options.features and isinstance(source, str):
         raise ConfigurationError("--features describes a data file: add --problem FILE")
     sharding = from_root(comm, partial(_read_sharding, options.sharding))
@@ -349,7 +354,7 @@ def _load(comm: MPICommunicator, options: Options) -> _Job:
 
 
 def _named_rules(
-    options: Options, problem: Problem, is_named: bool
+    options: RuleOptions, problem: Problem, is_named: bool
 ) -> tuple[NamedRule | None, list[NamedRule]]:
     """Return the rule whose name stands in the place of a file, if any, and those of --against."""
 
@@ -366,7 +371,7 @@ def _named_rules(
     return named, against
 
 
-def _refuse_misplaced_options(options: Options) -> None:
+def _refuse_misplaced_options(options: RuleOptions) -> None:
     """Raise ConfigurationError for an option of an analysis in a comparison, or the reverse."""
     if _compares(options):
         if options.step_size:
@@ -380,7 +385,7 @@ def _refuse_misplaced_options(options: Options) -> None:
         raise ConfigurationError("--rank-by and --weighting belong to a comparison: add --against")
 
 
-def _sweep(options: Options) -> dict[str, list[object]]:
+def _sweep(options: RuleOptions) -> dict[str, list[object]]:
     sweep: dict[str, list[object]] = {}
     for option, values in options.swept_options:
         sweep.setdefault(option, []).extend(values)
@@ -388,7 +393,7 @@ def _sweep(options: Options) -> dict[str, list[object]]:
 
 
 def _candidates(
-    options: Options, rules: Sequence[UserRule], named: Sequence[NamedRule]
+    options: RuleOptions, rules: Sequence[UserRule], named: Sequence[NamedRule]
 ) -> list[Candidate]:
     """Return the rows of a comparison, given the rules of the file and those that are `named`."""
     of_file = [(rule.name, rule.function) for rule in rules]

@@ -12,7 +12,6 @@ from typing import Any
 from zlib import crc32
 
 from bench.inputs import plugins
-from bench.options import Options
 from mpiddl.architecture.scatter import reduce_mode
 from mpiddl.compression import Shapes
 from mpiddl.errors import ConfigurationError
@@ -23,6 +22,7 @@ from mpiddl.recipes import recipes
 from mpiddl.schedule import schedules
 from mpiddl.variant import Variant
 from mpiddl.variant.spelling import OPTIMIZER, normalized_parts
+from mpiddl_extras.rules.runs.choices import COMPRESSOR, GRAPH
 from mpiddl_extras.rules.runs.derived.parts import NoRuleError as NoRuleError
 from mpiddl_extras.rules.runs.derived.simulation import STEP_SIZE, TOLERANCE, differences
 from mpiddl_extras.rules.runs.derived.writing import SHAPES, RuleWriter
@@ -132,9 +132,7 @@ def _with_step_size(variant: Variant, step_size: float) -> Variant:
     return replace(variant, optimizers=Optimizers(inner and changed, outer))
 
 
-def shared_name_note(
-    name: str, graph: str = Options.graph, compressor: str = Options.compressor
-) -> str:
+def shared_name_note(name: str, graph: str = GRAPH, compressor: str = COMPRESSOR) -> str:
     """Return a sentence if a shipped rule runs differently from the recipe of its name, else ""."""
     if name not in SHIPPED or name not in recipes:
         return ""

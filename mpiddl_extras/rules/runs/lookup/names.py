@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import sympy as sp
 
-from bench.options import Options
 from mpiddl.errors import ConfigurationError
 from mpiddl.names.mentions import mentions_of
 from mpiddl.problems.base import require_integer
@@ -16,6 +15,7 @@ from mpiddl.registry import closest_name
 from mpiddl.system.validation import require_at_most
 from mpiddl.variant import Variant
 from mpiddl.variant.spelling import split
+from mpiddl_extras.rules.runs.choices import COMPRESSOR, GRAPH
 from mpiddl_extras.rules.runs.derived import NoRuleError, derived_rule, variant_of
 from mpiddl_extras.rules.runs.derived.writing import SHAPES
 from mpiddl_extras.rules.runs.lookup.asynchrony import arrival_order_lines, central_orders
@@ -103,7 +103,7 @@ def _of_variant(name: str, workers: int) -> AlgorithmTheory:
 
 
 def _of_shipped_rule(name: str, workers: int) -> AlgorithmTheory:
-    notes = shipped_name(name, Options.graph, Options.compressor).notes
+    notes = shipped_name(name, GRAPH, COMPRESSOR).notes
     found = AlgorithmTheory(name, notes, rule=_source_with_imports(name))
     if name not in EQUAL_VARIANTS:
         return replace(found, why_no_theorem="none of the catalogue is known to cover this rule")

@@ -10,7 +10,6 @@ import pytest
 import sympy as sp
 
 from bench.harness.variants import parse_spec
-from bench.options import Options
 from mpiddl import ConfigurationError, Variant, prove_rule, theory_of
 from mpiddl.__main__ import main
 from mpiddl.compression import MessageKey
@@ -18,6 +17,7 @@ from mpiddl.compression.channels import parse_channel
 from mpiddl.names import EntryPoint, resolve
 from mpiddl.optim.rates import Rate
 from mpiddl.recipes import recipes
+from mpiddl_extras.rules.runs.choices import COMPRESSOR, GRAPH
 from mpiddl_extras.rules.runs.derived import NoRuleError, _with_step_size, derived_rule
 from mpiddl_extras.rules.runs.derived.simulation import STEP_SIZE, TOLERANCE, differences
 from mpiddl_extras.rules.runs.lookup.matching import EQUAL_VARIANTS
@@ -166,7 +166,7 @@ def test_a_speed_up_comes_with_what_it_hides():
 def test_each_rule_equals_the_variant_whose_theorem_it_gets():
     def difference(rule, text):
         variant = _with_step_size(Variant.parse(text), STEP_SIZE)
-        return differences(SHIPPED[rule], variant, 5, Options.graph, Options.compressor).points
+        return differences(SHIPPED[rule], variant, 5, GRAPH, COMPRESSOR).points
 
     assert [pair for pair in EQUAL_VARIANTS.items() if difference(*pair) > TOLERANCE] == []
     assert difference("fedavg", "local:4 / ps") > TOLERANCE

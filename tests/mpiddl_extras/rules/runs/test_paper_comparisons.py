@@ -12,11 +12,11 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.options import Options
 from mpiddl import rules
 from mpiddl.problems.logistic import LogisticRegression
 from mpiddl_extras.measuring.speed import comparison as benchmark
 from mpiddl_extras.rules.commands.rule import command
+from mpiddl_extras.rules.commands.rule.options import RuleOptions
 from mpiddl_extras.rules.runs import checks, comparison, figure
 from mpiddl_extras.rules.runs.candidates import SHIPPED
 from mpiddl_extras.rules.runs.loading import Graphs, make_rule
@@ -361,7 +361,7 @@ def test_given_step_sizes_replace_the_search_also_in_the_command():
     expected = {"sgd(lr=0.5)": 0.5, "sgd(lr=0.25)": 0.25, "momentum(lr=0.1)": 0.1}
     assert {row["rule"]: row["step_size"] for row in found.rows} == expected
     swept = [("lr", [0.5]), ("momentum.lr", [0.1]), ("lr", [0.25])]
-    options = Options("rule", against=["sgd", "momentum"], swept_options=swept)
+    options = RuleOptions(against=["sgd", "momentum"], swept_options=swept)
     named = [NamedRule(name, notes=()) for name in options.against]
     assert [row.name for row in command._candidates(options, [], named)] == [*expected]
 

@@ -1,0 +1,26 @@
+"""The options of `speed`."""
+
+from argparse import ArgumentParser as Parser
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.options import Options
+from bench.options.flags import add_json
+
+
+@dataclass(frozen=True)
+class SpeedOptions(Options):
+    """The options of `speed`."""
+
+    out: Path | None = None
+
+    @staticmethod
+    def add_arguments(parser: Parser) -> None:
+        """Declare the flags."""
+        add_json(parser)
+
+    def execute(self) -> None:
+        """Run the command."""
+        from mpiddl_extras.measuring.speed.command import speed
+
+        speed(self)
