@@ -1,4 +1,4 @@
-"""What check_program.py says about a wrong program: where it fails or hangs, and what differs."""
+"""What the grader says about a wrong program: where it fails or hangs, and what differs."""
 
 import os
 import sys
@@ -58,7 +58,8 @@ def name_ranks(ranks: Iterable[int]) -> str:
 def program_frames(stack: traceback.StackSummary) -> list[traceback.FrameSummary]:
     """Return the frames that belong neither to the grader nor to the modules that call for it."""
     folder = Path(__file__).parent
-    graders = {str(file) for file in (*folder.glob("program_*.py"), folder / "check_program.py")}
+    entry_point = folder.parent / "examples" / "check_program.py"
+    graders = {str(file) for file in (*folder.glob("*.py"), entry_point)}
     graders |= {"<frozen runpy>", contextmanager.__code__.co_filename}
     return [frame for frame in stack if frame.filename not in graders]
 

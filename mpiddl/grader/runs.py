@@ -1,4 +1,4 @@
-"""How check_program.py runs a program and the library on the same problem and the same ranks."""
+"""How the grader runs a program and the library on the same problem and the same ranks."""
 
 import runpy
 import sys
@@ -14,7 +14,7 @@ import numpy as np
 from mpi4py import MPI
 
 import mpiddl
-from mpiddl.examples.program_diagnostics import (
+from mpiddl.grader.diagnostics import (
     POLL_SECONDS,
     WORLD,
     Array,
@@ -22,7 +22,7 @@ from mpiddl.examples.program_diagnostics import (
     Watchdog,
     errors_printed_once,
 )
-from mpiddl.examples.program_traffic import Traffic, replaced
+from mpiddl.grader.traffic import Traffic, replaced
 from mpiddl.problems import Problem
 
 MODULE_NAME = "checked_program"  # not __main__, so that a script's own main does not run

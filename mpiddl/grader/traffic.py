@@ -1,4 +1,4 @@
-"""How check_program.py follows a program's messages: their bytes, and the requests that send them.
+"""How the grader follows a program's messages: their bytes, and the requests that send them.
 
 mpi4py names its parameters alike in all methods, so a signature says what a call sends and to whom.
 The methods are wrapped in mpi4py's own classes, which covers every communicator and window.
@@ -21,7 +21,7 @@ import numpy as np
 from mpi4py import MPI
 from numpy.typing import NDArray
 
-from mpiddl.examples.program_messages import (
+from mpiddl.grader.messages import (
     Loopback,
     Region,
     block_sizes,

@@ -168,7 +168,7 @@ def _unknown_name(kind: str, typed: str, entry: EntryPoint) -> str:
     """Return the message for a name without a meaning: the closest one, and what takes that."""
     from mpiddl.names.mentions import mentions_of  # lazy imports: only needed for errors
     from mpiddl.recipes.ladder import RUNGS
-    from mpiddl_extras.rules.runtime.names import SHIPPED
+    from mpiddl.rules import SHIPPED
 
     # What to add about each name. Of two that are spelt alike, the later one counts.
     remarks = {}

@@ -15,6 +15,7 @@ from bench.rates.methods import WORKERS
 from mpiddl.errors import ConfigurationError
 from mpiddl.recipes import recipes
 from mpiddl.registry import closest_name, fold_name
+from mpiddl.rules import SHIPPED
 from mpiddl.variant import Variant
 from mpiddl_extras.claims.monomials import p
 from mpiddl_extras.claims.subjects import STEP_THEN_GOSSIP, SUBJECTS, Subject, with_shards
@@ -26,7 +27,6 @@ from mpiddl_extras.rules.runs.lookup.matching import (
     matching_theorem,
 )
 from mpiddl_extras.rules.runs.named import names_variant
-from mpiddl_extras.rules.runtime.names import SHIPPED
 from theory.communication.mixing import measured_lam
 from theory.curves.algorithm import Algorithm
 from theory.curves.coverage import UNCOVERED, NoTheorem

@@ -10,6 +10,7 @@ from rich.console import Console
 from bench.predictions.table_rows import table_row
 from mpiddl.errors import ConfigurationError
 from mpiddl.recipes import recipes
+from mpiddl.rules import SHIPPED
 from mpiddl.variant import Variant
 from mpiddl_extras.claims import check_rate
 from mpiddl_extras.rules.runs.derived import variant_of
@@ -18,7 +19,6 @@ from mpiddl_extras.rules.runs.lookup.matching import EQUAL_VARIANTS, described_a
 from mpiddl_extras.rules.runs.lookup.result import AlgorithmTheory
 from mpiddl_extras.rules.runs.named import names_variant
 from mpiddl_extras.rules.runs.setting import WORKERS
-from mpiddl_extras.rules.runtime.names import SHIPPED
 from theory.__main__ import main as theory_command
 from theory.catalogue import THEOREMS
 from theory.curves.coverage import NoTheorem

@@ -19,7 +19,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.system import _lazy
+from mpiddl.system import lazy
 
 try:
     import torch as _torch  # noqa: F401 - here, so that a missing PyTorch is reported once
@@ -41,11 +41,11 @@ else:  # hidden, so that type checkers report misspelled names
     def __getattr__(name: str) -> Any:
         if name == "TorchProblem":  # lazy import: training in one's own loop does not need it
             with note_untested_version():
-                return _lazy.submodule(__name__, "problem").TorchProblem
+                return lazy.submodule(__name__, "problem").TorchProblem
         if name == "RuleOptimizer":
             with note_untested_version():
-                return _lazy.submodule(__name__, "rule_optimizer").RuleOptimizer
-        return _lazy.submodule(__name__, name)
+                return lazy.submodule(__name__, "rule_optimizer").RuleOptimizer
+        return lazy.submodule(__name__, name)
 
     def __dir__() -> list[str]:
         return sorted({*globals(), *__all__})

@@ -25,7 +25,6 @@ import torch
 from torch import Tensor
 
 from mpiddl.architecture.allreduce import group_size
-from mpiddl.architecture.delivery import DeliveryWatch
 from mpiddl.architecture.skew import SkewWatch
 from mpiddl.arrays import Array, all_finite
 from mpiddl.checkpoint.collective import run_on_all_ranks
@@ -40,6 +39,7 @@ from mpiddl.runtime.replicas import checksum
 from mpiddl_extras.pytorch import residuals
 from mpiddl_extras.pytorch.algorithm import Algorithm
 from mpiddl_extras.pytorch.flat import FlatParameters, differing
+from mpiddl_extras.pytorch.local_steps.delivery import DeliveryWatch
 from mpiddl_extras.pytorch.local_steps.loads import Loads
 from mpiddl_extras.pytorch.local_steps.round_warnings import RoundWarnings
 from mpiddl_extras.pytorch.local_steps.set_aside import SetAside

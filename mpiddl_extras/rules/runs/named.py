@@ -12,6 +12,7 @@ from mpiddl.names.short_names import NAMED_VARIANTS
 from mpiddl.problems import Problem
 from mpiddl.recipes import recipes
 from mpiddl.registry import fold_name
+from mpiddl.rules import SHIPPED
 from mpiddl.variant import Variant
 from mpiddl.variant.spelling import part_position
 from mpiddl_extras.rules.runs.choices import COMPRESSOR, GRAPH
@@ -22,7 +23,7 @@ from mpiddl_extras.rules.runs.derived import (
     variant_of,
 )
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
-from mpiddl_extras.rules.runtime.names import SHIPPED, function_of
+from mpiddl_extras.rules.runtime.names import function_of
 
 
 class NamedRule(NamedTuple):

@@ -6,7 +6,6 @@ from functools import partial
 
 import numpy as np
 
-import mpiddl.rules
 from mpiddl.architecture import architectures
 from mpiddl.architecture.push_sum import check_push_sum_weights
 from mpiddl.architecture.weights import check_mixing
@@ -14,11 +13,8 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.names.short_names import NAMED_VARIANTS
 from mpiddl.registry import closest_name, unknown_message
+from mpiddl.rules import SHIPPED
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
-
-SHIPPED: dict[str, RuleFunction] = {
-    name: getattr(mpiddl.rules, name) for name in mpiddl.rules.__all__
-}
 
 
 def function_of(rule: RuleFunction | str) -> RuleFunction:

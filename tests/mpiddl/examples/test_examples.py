@@ -11,7 +11,7 @@ import pytest
 
 import mpiddl.examples
 from mpiddl.errors import ConfigurationError
-from mpiddl.examples.program_diagnostics import describe_difference
+from mpiddl.grader.diagnostics import describe_difference
 from tests.launcher import HANG, launch, mpirun
 from tests.sampling import sweep
 
@@ -19,8 +19,7 @@ NEEDS = {"torch_module": ["torch"], "finetune_gpt2": ["torch", "transformers"]}
 NEEDS["torch_rule"] = ["torch"]
 ARGUMENTS = {"finetune_gpt2": sweep(quick=["--steps", "2"], full=[])}  # a step takes seconds
 NAMES = [module.name for module in pkgutil.iter_modules(mpiddl.examples.__path__)]
-NAMES.remove("check_program")  # needs several ranks; test_check_program.py runs it
-NAMES = [name for name in NAMES if not name.startswith("program_")]  # parts of check_program
+NAMES.remove("check_program")  # needs several ranks; the tests of the grader run it
 NAMES.remove("host_as_worker")  # needs several ranks; see below
 NAMES.remove("my_network")  # a plugin, which test_sweep_of_modules.py runs
 

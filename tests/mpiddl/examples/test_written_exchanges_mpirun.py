@@ -7,7 +7,7 @@ import pytest
 
 from tests.code_blocks import answers_to, blocks, commands
 from tests.launcher import ROOT, launch
-from tests.mpiddl.examples.test_check_program_mpirun import DRIVER
+from tests.mpiddl.grader.test_check_program_mpirun import DRIVER
 from tests.sampling import sweep
 
 pytestmark = pytest.mark.slow

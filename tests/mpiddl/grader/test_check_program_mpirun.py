@@ -70,8 +70,9 @@ import io, json, sys
 from contextlib import redirect_stderr, redirect_stdout
 from mpi4py import MPI
 from mpiddl.examples import check_program
+from mpiddl.grader import judging
 
-check_program.LONG_RUN = 70  # so that LATE_DECAY counts as long
+judging.LONG_RUN = 70  # so that LATE_DECAY counts as long
 results = {}
 for case, arguments in json.loads(sys.argv[1]).items():
     sys.argv[1:], output, code = arguments, io.StringIO(), 0

@@ -13,6 +13,7 @@ from typing import Any
 
 from bench.inputs import plugins
 from mpiddl.errors import ConfigurationError
+from mpiddl.rules import SHIPPED
 from mpiddl.system.inputs.errors import escaped, file_error
 from mpiddl.system.saving import is_stream, save_text, why_unwritable
 from mpiddl_extras.logs.constants import number
@@ -21,7 +22,7 @@ from mpiddl_extras.rules.commands.prove.heartbeat import heartbeat
 from mpiddl_extras.rules.commands.prove.migrate import proved_name, upgrade
 from mpiddl_extras.rules.prover import saved
 from mpiddl_extras.rules.prover.result import ANY_MU, STRONGLY_CONVEX, RuleProof
-from mpiddl_extras.rules.runs.candidates import SHIPPED, names_shipped_rule
+from mpiddl_extras.rules.runs.candidates import names_shipped_rule
 from mpiddl_extras.rules.runs.loading import SURVEY, Graphs, make_rule, require_valid, rules_of
 from mpiddl_extras.rules.runs.named import NamedRule, names_variant, require_own_parts
 from mpiddl_extras.rules.runs.prove import (

@@ -19,6 +19,7 @@ from mpiddl.names import EntryPoint, resolve
 from mpiddl.names.short_names import NAMED_VARIANTS
 from mpiddl.optim import InnerOuterPair, Optimizers
 from mpiddl.recipes import recipes
+from mpiddl.rules import SHIPPED
 from mpiddl.schedule import schedules
 from mpiddl.variant import Variant
 from mpiddl.variant.spelling import OPTIMIZER, normalized_parts
@@ -28,7 +29,6 @@ from mpiddl_extras.rules.runs.derived.simulation import STEP_SIZE, TOLERANCE, di
 from mpiddl_extras.rules.runs.derived.writing import SHAPES, RuleWriter
 from mpiddl_extras.rules.runs.setting import WORKERS
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
-from mpiddl_extras.rules.runtime.names import SHIPPED
 
 
 @dataclass(frozen=True)

@@ -12,6 +12,7 @@ from mpiddl.names.mentions import mentions_of
 from mpiddl.problems.base import require_integer
 from mpiddl.recipes import recipes
 from mpiddl.registry import closest_name
+from mpiddl.rules import SHIPPED
 from mpiddl.system.validation import require_at_most
 from mpiddl.variant import Variant
 from mpiddl.variant.spelling import split
@@ -32,7 +33,7 @@ from mpiddl_extras.rules.runs.named import (
     shipped_name,
     training_hint,
 )
-from mpiddl_extras.rules.runtime.names import SHIPPED, unknown_rule_message
+from mpiddl_extras.rules.runtime.names import unknown_rule_message
 from theory.catalogue import THEOREMS
 from theory.curves.coverage import UNCOVERED, NoTheorem
 from theory.curves.guarantees import select_for_any_order

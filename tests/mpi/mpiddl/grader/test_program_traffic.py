@@ -35,7 +35,7 @@ def world(MPI):
 
 def run(world, program, *, followed):
     """Return the program's two arrays, and the bytes that were counted between the ranks."""
-    from mpiddl.examples.program_traffic import Traffic
+    from mpiddl.grader.traffic import Traffic
 
     out = world.rank + np.arange(ENTRIES) / ENTRIES
     into = np.full(ENTRIES, EMPTY)
@@ -47,7 +47,7 @@ def run(world, program, *, followed):
 
 def check(world, program, *, messages=1, entries=None):
     """Compare with the plain run. `entries` come from each rank, if the arrays cannot show it."""
-    from mpiddl.examples.program_traffic import HEADER_BYTES
+    from mpiddl.grader.traffic import HEADER_BYTES
 
     *plain, _ = run(world, program, followed=False)
     *followed, counted = run(world, program, followed=True)

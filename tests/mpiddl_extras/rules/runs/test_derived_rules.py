@@ -12,6 +12,7 @@ import pytest
 import mpiddl
 from mpiddl.architecture.gossip import Gossip
 from mpiddl.recipes import recipes
+from mpiddl.rules import SHIPPED
 from mpiddl_extras.rules.runs.derived import (
     NoRuleError,
     derived_rule,
@@ -22,7 +23,6 @@ from mpiddl_extras.rules.runs.derived.writing import SHAPES, RuleWriter
 from mpiddl_extras.rules.runs.loading import Graphs, make_rule
 from mpiddl_extras.rules.runs.setting import Setting
 from mpiddl_extras.rules.runtime.execution import run_directly
-from mpiddl_extras.rules.runtime.names import SHIPPED
 from tests.sampling import sweep
 
 LR = 0.02

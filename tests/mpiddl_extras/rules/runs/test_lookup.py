@@ -17,11 +17,11 @@ from mpiddl.compression.channels import parse_channel
 from mpiddl.names import EntryPoint, resolve
 from mpiddl.optim.rates import Rate
 from mpiddl.recipes import recipes
+from mpiddl.rules import SHIPPED
 from mpiddl_extras.rules.runs.choices import COMPRESSOR, GRAPH
 from mpiddl_extras.rules.runs.derived import NoRuleError, _with_step_size, derived_rule
 from mpiddl_extras.rules.runs.derived.simulation import STEP_SIZE, TOLERANCE, differences
 from mpiddl_extras.rules.runs.lookup.matching import EQUAL_VARIANTS
-from mpiddl_extras.rules.runtime.names import SHIPPED
 from tests.source_files import ROOT
 from theory.catalogue import THEOREMS
 

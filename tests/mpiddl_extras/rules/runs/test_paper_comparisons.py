@@ -14,11 +14,11 @@ import pytest
 import mpiddl
 from mpiddl import rules
 from mpiddl.problems.logistic import LogisticRegression
+from mpiddl.rules import SHIPPED
 from mpiddl_extras.measuring.speed import comparison as benchmark
 from mpiddl_extras.rules.commands.rule import command
 from mpiddl_extras.rules.commands.rule.options import RuleOptions
 from mpiddl_extras.rules.runs import checks, comparison, figure
-from mpiddl_extras.rules.runs.candidates import SHIPPED
 from mpiddl_extras.rules.runs.loading import Graphs, make_rule
 from mpiddl_extras.rules.runs.named import NamedRule
 from mpiddl_extras.rules.runs.paired import PairedRuns

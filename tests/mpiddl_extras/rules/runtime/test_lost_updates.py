@@ -10,8 +10,9 @@ import numpy as np
 import pytest
 
 from mpiddl import ConfigurationError, rules
+from mpiddl.rules import SHIPPED
 from mpiddl_extras.rules.runtime.execution import UserRule, run_directly
-from mpiddl_extras.rules.runtime.names import SHIPPED, Graphs, function_of
+from mpiddl_extras.rules.runtime.names import Graphs, function_of
 from mpiddl_extras.rules.runtime.worker import Workload
 from tests.mpiddl_extras.rules.runs.rule_files import rule_files
 

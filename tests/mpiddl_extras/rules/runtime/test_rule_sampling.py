@@ -6,8 +6,9 @@ import numpy as np
 import pytest
 
 import mpiddl
+from mpiddl.rules import SHIPPED
 from mpiddl_extras.rules.runtime.execution import UserRule, run_directly
-from mpiddl_extras.rules.runtime.names import SHIPPED, Graphs
+from mpiddl_extras.rules.runtime.names import Graphs
 from mpiddl_extras.rules.runtime.recording import NotTraceable
 from mpiddl_extras.rules.runtime.worker import Workload
 

@@ -15,8 +15,9 @@ import pytest
 import mpiddl
 from mpiddl import rules
 from mpiddl.errors import CheckpointError, ConfigurationError, Diverged, PeerFailed
+from mpiddl.rules import SHIPPED
 from mpiddl_extras.rules.runtime.execution import Processes, UserRule, run_directly
-from mpiddl_extras.rules.runtime.names import SHIPPED, Graphs
+from mpiddl_extras.rules.runtime.names import Graphs
 from mpiddl_extras.rules.runtime.worker import Workload
 
 torch = pytest.importorskip("torch")
