@@ -6,8 +6,7 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.catalogue import THEOREMS, local_gossip
-from theory.catalogue import synchronous as bsp
+from theory.catalogue import THEOREMS, local_gossip, synchronous
 from theory.catalogue.shared import bounds, gaps, small_gain
 from theory.catalogue.shared.lemmas import X_NEXT, F, sq
 from theory.catalogue.shared.tuning import counterexample
@@ -25,7 +24,7 @@ from theory.verify.check import check, run_derivation
 from theory.verify.search.climb import search_statement
 
 SGD = THEOREMS["bsp-sc-gap"]
-DISTANCE = sq(bsp.z)
+DISTANCE = sq(synchronous.z)
 VALUES = {"gam": 0.5, "mu": 0.8}
 DECAY = 0.8  # 1 - gam mu / 2
 
@@ -37,9 +36,11 @@ def failures(theorem=SGD, **changes):
 
 def summing(before=DISTANCE, after=X_NEXT, start=R2, rule=weighted_telescope):
     def derive(proof):
-        claim = rule(proof, bsp.convex_step(proof), before, after, start)
+        claim = rule(proof, synchronous.convex_step(proof), before, after, start)
         if claim.form[DISTANCE] != 0:
-            claim = proof.substitute(claim, proof.axiom("quadratic_growth", F, bsp.z), DISTANCE)
+            claim = proof.substitute(
+                claim, proof.axiom("quadratic_growth", F, synchronous.z), DISTANCE
+            )
         return proof.isolate(claim, F)
 
     return derive
@@ -52,7 +53,7 @@ def summing(before=DISTANCE, after=X_NEXT, start=R2, rule=weighted_telescope):
 def test_the_sum_is_exact_if_the_last_value_is_zero(steps):
     """The gaps are those with which each step holds with equality, for arbitrary distances."""
     proof = Proof(Domain([gam * L <= 1]))
-    form = weighted_telescope(proof, bsp.convex_step(proof), DISTANCE, X_NEXT, R2).form
+    form = weighted_telescope(proof, synchronous.convex_step(proof), DISTANCE, X_NEXT, R2).form
 
     distances = np.append(np.random.default_rng(steps).random(steps), 0)
     gap = -np.diff(distances) / (2 * VALUES["gam"])
@@ -68,7 +69,7 @@ def test_the_sum_is_exact_if_the_last_value_is_zero(steps):
     [
         ({"derive": summing(start=R2 / 2)}, "starts from at most"),
         ({"derive": summing(after=F)}, "not of the form"),
-        ({"derive": summing(rule=telescope), "bound": bsp.CONVEX_BOUND}, "no step derives"),
+        ({"derive": summing(rule=telescope), "bound": synchronous.CONVEX_BOUND}, "no step derives"),
         ({"measure": Measure.GAP}, "no step derives"),
         ({"measure": Measure.LAST_GAP}, "no step derives"),
     ],
@@ -81,17 +82,17 @@ def test_a_wrong_use_of_the_sum_is_rejected(changes, why):
 def test_the_weights_must_be_positive():
     proof = Proof(Domain())
     with pytest.raises(ProofError, match="weights"):
-        weighted_telescope(proof, proof.define(X_NEXT, bsp.z), DISTANCE, X_NEXT, R2)
+        weighted_telescope(proof, proof.define(X_NEXT, synchronous.z), DISTANCE, X_NEXT, R2)
 
 
 def test_an_average_is_not_summed_with_other_weights():
     proof = Proof(Domain([gam * L <= 1]))
-    average = weighted_telescope(proof, bsp.convex_step(proof), DISTANCE, X_NEXT, R2)
+    average = weighted_telescope(proof, synchronous.convex_step(proof), DISTANCE, X_NEXT, R2)
     assert proof._facts.line(average).scope is Scope.WEIGHTED_AVERAGE
     with pytest.raises(ProofError, match="with weights"):
         telescope(proof, average, DISTANCE, F, R2)
 
-    plain = telescope(proof, bsp.convex_step(proof), DISTANCE, X_NEXT, R2)
+    plain = telescope(proof, synchronous.convex_step(proof), DISTANCE, X_NEXT, R2)
     with pytest.raises(ProofError, match="holds on average"):
         weighted_telescope(proof, plain, DISTANCE, F, R2)
 

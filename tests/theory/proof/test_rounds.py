@@ -6,8 +6,7 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.catalogue import THEOREMS
-from theory.catalogue import compressed_gossip as choco
+from theory.catalogue import THEOREMS, compressed_gossip
 from theory.catalogue.shared import bounds, lemmas, small_gain
 from theory.catalogue.shared.bounds import norm
 from theory.catalogue.shared.lemmas import D_NEXT, sq
@@ -140,7 +139,9 @@ def test_a_weighted_coupled_gain_needs_slow_weights_and_a_radius_above_the_gain(
     def derive(conditions=ESTIMATES.conditions, radius=lambda gain: H * gain):
         proof = Proof(Domain(conditions))
         norms = norm(small_gain.round_update), norm(first)
-        return gains.weighted_coupled_over_rounds(proof, choco.exchange(proof), *norms, radius)
+        return gains.weighted_coupled_over_rounds(
+            proof, compressed_gossip.exchange(proof), *norms, radius
+        )
 
     derive()
     limit, slow_weights, *others = ESTIMATES.conditions

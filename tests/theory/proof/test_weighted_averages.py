@@ -6,9 +6,8 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.catalogue import THEOREMS
-from theory.catalogue import local_error_feedback as qsparse
-from theory.catalogue.asynchronous import convex as weighted_convex
+from theory.catalogue import THEOREMS, local_error_feedback
+from theory.catalogue.asynchronous import convex as asynchronous_convex
 from theory.catalogue.asynchronous.nonconvex import GRADIENT_SIZE, LAG, xi
 from theory.catalogue.asynchronous_iid import MAX_DELAY
 from theory.catalogue.shared import gaps, small_gain
@@ -62,7 +61,7 @@ def failed_side_conditions(theorem, conditions, use):
     return [failure for failure in failures if "side condition" in failure]
 
 
-def potential_step(step=None, gap=weighted_convex.GAP_AT_Z):
+def potential_step(step=None, gap=asynchronous_convex.GAP_AT_Z):
     u, p, c = map(Vector.mean, "upc")
     step = step or -gam * pi_t * (p + xi)
     return lambda proof: proof.axiom("potential_step", V, V_NEXT, u, step, Scalar("B"), gap, c)
@@ -214,7 +213,7 @@ def test_a_limit_in_terms_of_the_period_needs_rounds_of_that_length():
 
     def failures(setting):
         proof = Proof(Domain([4 * gam * mu * H <= delta]))
-        qsparse.feedback_gain(proof, weighted=True)
+        local_error_feedback.feedback_gain(proof, weighted=True)
         changed = replace(theorem, statement="error feedback", setting=setting)
         return " ".join(soundness_failures(changed, proof, sp.S.Zero))
 
@@ -223,7 +222,7 @@ def test_a_limit_in_terms_of_the_period_needs_rounds_of_that_length():
 
 
 def test_every_theorem_about_weights_assumes_that_they_are_fixed():
-    assert Assumption.GRADIENT_WEIGHTS in weighted_convex.SETTING.assumes
+    assert Assumption.GRADIENT_WEIGHTS in asynchronous_convex.SETTING.assumes
 
 
 def test_a_round_s_cost_must_be_the_same_at_all_of_its_steps():
@@ -283,7 +282,7 @@ def test_bursts_obey_the_bound_and_need_its_drift(name, n, length):
     order = bursts(n, length)
     slopes = np.where(np.arange(n) < n / 2, 1.0, -1.0)
     values = order.constants | {"L": 1, "mu": 1, "R2": 0, "sigma2": 0, "zsmax2": 1}
-    step = float(weighted_convex.STEP_LIMIT.subs(values))
+    step = float(asynchronous_convex.STEP_LIMIT.subs(values))
 
     gradients = np.zeros(len(order.workers))
     for t, worker in enumerate(order.workers):

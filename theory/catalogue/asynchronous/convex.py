@@ -26,7 +26,7 @@ from typing import Any
 
 import sympy as sp
 
-from theory.catalogue import asynchronous as weighted
+from theory.catalogue import asynchronous
 from theory.catalogue.asynchronous import nonconvex
 from theory.catalogue.asynchronous.nonconvex import (
     GRADIENT_SIZE,
@@ -267,7 +267,7 @@ THEOREMS = (
 _CHECKS = TheoremChecks(
     by_name=nonconvex.COMMON_CHECKS,
     quantity=inequalities.average_gap,
-    directions=weighted.weighted_gradients,
+    directions=asynchronous.weighted_gradients,
     statistics=nonconvex.measure_with_weights,
 )
 STEP_INEQUALITIES = {

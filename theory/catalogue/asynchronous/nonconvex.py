@@ -20,7 +20,7 @@ from itertools import combinations
 
 import sympy as sp
 
-from theory.catalogue import asynchronous as weighted
+from theory.catalogue import asynchronous
 from theory.catalogue.shared import faults, inequalities, lemmas
 from theory.catalogue.shared.bounds import UNIT, ZERO
 from theory.catalogue.shared.grids import SlopeGrids
@@ -56,7 +56,7 @@ from theory.theorem import Reduction, TunedStep
 
 # --- Notation of the proof ---
 
-SETTING = weighted.SETTING.extended(
+SETTING = asynchronous.SETTING.extended(
     notation={
         "own": SymbolDef(
             "grad f_i(v) - grad f(v) of the step's worker",
@@ -157,17 +157,17 @@ def nonconvex(proof: Proof) -> sp.Expr:
 
 
 # The bound is START / gam + gam VARIANCE + gam^2 DRIFT.
-START = 2 * weighted.START
-VARIANCE = 2 * weighted.VARIANCE
+START = 2 * asynchronous.START
+VARIANCE = 2 * asynchronous.VARIANCE
 DRIFT = L**2 * (
     12 * (LAG_GAIN2 + SURPLUS**2) * (sigma2 + 5 * zeta2_max) + 6 * SURPLUS**2 * zeta2_max
 )
 STEP_LIMIT = 1 / (L * (2 * pimax + 5 * workers * (Rw + Cw) + 7 * SURPLUS))
-COMMON_ASSUMPTIONS = weighted.THEOREM.assumes - {Assumption.EACH_SECOND_MOMENT}
-ONE_WORKER = weighted.ONE_WORKER | {Cw: ZERO}
+COMMON_ASSUMPTIONS = asynchronous.THEOREM.assumes - {Assumption.EACH_SECOND_MOMENT}
+ONE_WORKER = asynchronous.ONE_WORKER | {Cw: ZERO}
 
 THEOREM = replace(
-    weighted.THEOREM,
+    asynchronous.THEOREM,
     name="async-nonconvex",
     assumes=COMMON_ASSUMPTIONS | {Assumption.EACH_HETEROGENEITY},
     conditions=(gam / STEP_LIMIT <= 1,),
@@ -208,7 +208,7 @@ def measure_with_weights(
 
 
 def _measure_at_z(run: Trajectory, steps: Floats, oracle: Oracle, tolerance: float) -> RunStats:
-    return _times_weights(weighted.measure_at_z(run, steps, oracle, tolerance), run)
+    return _times_weights(asynchronous.measure_at_z(run, steps, oracle, tolerance), run)
 
 
 def _lag(measured: RunStats, values: Values) -> tuple[Floats, Floats]:
@@ -223,7 +223,7 @@ COMMON_CHECKS: dict[str, Check] = {
 }
 STEP_INEQUALITIES = {
     THEOREM.name: replace(
-        weighted.STEP_INEQUALITIES[weighted.THEOREM.name],
+        asynchronous.STEP_INEQUALITIES[asynchronous.THEOREM.name],
         by_name=COMMON_CHECKS,
         statistics=_measure_at_z,
     )

@@ -34,8 +34,7 @@ import numpy as np
 import sympy as sp
 
 from theory import symbols
-from theory.catalogue import error_feedback
-from theory.catalogue import quantization as unbiased
+from theory.catalogue import error_feedback, quantization
 from theory.catalogue.quantization import quantized_descent, with_compression
 from theory.catalogue.second_moment import bounded_gradient_checks, max_delay
 from theory.catalogue.shared import bounds, faults, lemmas
@@ -199,7 +198,7 @@ LIAN = Source(
     "arXiv:1506.08272; here with the concurrency tauC, after Koloskova, Stich, Jaggi 2022",
 )
 ALISTARH = replace(
-    unbiased.ALISTARH,
+    quantization.ALISTARH,
     reference="arXiv:1610.02132; source of the compressor; here with delays, as in asgd-nonconvex",
 )
 HO = Source(

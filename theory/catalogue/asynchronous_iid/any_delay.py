@@ -17,7 +17,7 @@ from math import inf
 import numpy as np
 import sympy as sp
 
-from theory.catalogue import asynchronous_iid as delayed
+from theory.catalogue import asynchronous_iid
 from theory.catalogue.asynchronous_iid import CONCURRENCY
 from theory.catalogue.shared import faults, inequalities, lemmas
 from theory.catalogue.shared.bounds import DELAY, UNIT
@@ -87,15 +87,15 @@ def any_delay(proof: Proof) -> sp.Expr:
 STEP_LIMIT = 1 / (8 * L * workers)
 THEOREM = Theorem(
     name="asgd-any-delay",
-    source=replace(delayed.LIAN, reference="the algorithm; the bound is derived here"),
+    source=replace(asynchronous_iid.LIAN, reference="the algorithm; the bound is derived here"),
     measure=Measure.GRADSQ_XY,
     statement="x_{t+1} = x_t - gam g(y_t), y_t = x_{t - tau_t}: one server applies each gradient "
     "on arrival, after any delay. Eager-SGD does so with the gradients of each all-reduce.",
-    assumes=delayed.ASSUMPTIONS | {Assumption.ONE_IN_FLIGHT},
+    assumes=asynchronous_iid.ASSUMPTIONS | {Assumption.ONE_IN_FLIGHT},
     conditions=(2 * gam * L + 128 * gam**2 * L**2 * workers * (workers - 1) / 3 <= 1,),
     bound=4 * Delta / (gam * T) + 2 * gam * L * sigma2 + 8 * gam**2 * L**2 * sigma2 * (workers - 1),
     derive=any_delay,
-    setting=delayed.SERVER.extended(notation={"sum|h|^2": CURRENT_SQUARES}),
+    setting=asynchronous_iid.SERVER.extended(notation={"sum|h|^2": CURRENT_SQUARES}),
     tuned=TunedStep(
         step=sp.Min(STEP_LIMIT, sp.sqrt(4 * Delta / (3 * L * T * sigma2)), evaluate=False),
         value=32 * L * Delta * workers / T + 4 * sp.sqrt(3 * L * Delta * sigma2 / T),
@@ -148,10 +148,10 @@ def trials() -> list[Trial]:
     return [
         asp,
         replace(asp, problem=NONCONVEX, T=400, speeds=ONE_STRAGGLER),
-        *controls_only(replace(asp, n=2), delayed.MORE_WORKERS),
+        *controls_only(replace(asp, n=2), asynchronous_iid.MORE_WORKERS),
         *controls_only(asp, faults.STEP_TOO_LARGE, lr=0.043),
     ]
 
 
-_SLOPE_TRIAL = replace(delayed.SLOPE_ASYNC, T=4000)
+_SLOPE_TRIAL = replace(asynchronous_iid.SLOPE_ASYNC, T=4000)
 RATES: SlopeGrids = {THEOREM.name: (_SLOPE_TRIAL, T_GRID[:3], N_GRID[:4])}

@@ -18,7 +18,7 @@ from typing import Any
 import sympy as sp
 
 from theory import symbols
-from theory.catalogue import asynchronous_iid as delayed
+from theory.catalogue import asynchronous_iid
 from theory.catalogue.asynchronous_iid import CONCURRENCY, MAX_DELAY, NO_DELAY, SSP_DELAYS
 from theory.catalogue.shared import counterparts, faults, gaps
 from theory.catalogue.shared.bounds import DELAY, UNIT, ZERO, stacked_vector
@@ -108,7 +108,7 @@ def asynchronous_weighted(proof: Proof) -> sp.Expr:
     a plain average.
     """
     limits = _limits(proof, "max_delay", "max_concurrency")
-    return weighted_gap(proof, *limits, delayed.EFFECTIVE_DELAY).subs(n, UNIT)
+    return weighted_gap(proof, *limits, asynchronous_iid.EFFECTIVE_DELAY).subs(n, UNIT)
 
 
 def bounded_staleness_weighted(proof: Proof) -> sp.Expr:
@@ -118,7 +118,7 @@ def bounded_staleness_weighted(proof: Proof) -> sp.Expr:
     step size is so small that the weights of the average at most double during a delay.
     """
     limits = _limits(proof, "ssp_max_delay", "ssp_concurrency")
-    return weighted_gap(proof, *limits, delayed.EFFECTIVE_SSP_DELAY).subs(n, UNIT)
+    return weighted_gap(proof, *limits, asynchronous_iid.EFFECTIVE_SSP_DELAY).subs(n, UNIT)
 
 
 def with_feedback(proof: Proof) -> sp.Expr:
@@ -128,7 +128,7 @@ def with_feedback(proof: Proof) -> sp.Expr:
     to f(v) - f* - L P / 2, less the noise. As in asgd-feedback, the workers' residuals and the
     change of v during the delay bound sqrt(P).
     """
-    drift = delayed.feedback_perturbation(proof)
+    drift = asynchronous_iid.feedback_perturbation(proof)
     return gaps.mean_gap(proof, stacked_vector("r"), drift).subs(n, UNIT)
 
 
@@ -155,7 +155,7 @@ def gap_theorem(
 def _convex(mean: sp.Expr, effective: sp.Expr) -> dict[str, Any]:
     """Return the bound and its tuning, for the `mean` and the `effective` delay."""
     start = R2 / (2 * gam * T)
-    relax = delayed.delay_below(mean, effective, start + gam * sigma2)
+    relax = asynchronous_iid.delay_below(mean, effective, start + gam * sigma2)
     tuned = convex_tuning(1 / (L * (1 + 2 * effective)), ZERO, relax, noise=2 * n * sigma2)
     return {
         "measure": Measure.GAP,
@@ -179,8 +179,8 @@ def weighted_fields(curvature: sp.Expr, noise: sp.Expr, delay: sp.Expr) -> dict[
     }
 
 
-ASP, _, SSP = delayed.DELAY_THEOREMS
-(FEEDBACK,) = delayed.FEEDBACK_THEOREMS
+ASP, _, SSP = asynchronous_iid.DELAY_THEOREMS
+(FEEDBACK,) = asynchronous_iid.FEEDBACK_THEOREMS
 ASP_CURVATURE = L * (1 + 2 * taumax + tauC)
 SSP_CURVATURE = ASP_CURVATURE.subs(SSP_DELAYS)
 
@@ -190,28 +190,28 @@ THEOREMS = (
         "asgd-convex",
         asynchronous,
         reductions=(Reduction("bsp-convex", NO_DELAY, target_values={n: UNIT}),),
-        **_convex(symbols.tauavg, delayed.EFFECTIVE_DELAY),
+        **_convex(symbols.tauavg, asynchronous_iid.EFFECTIVE_DELAY),
     ),
     gap_theorem(
         SSP,
         "ssp-convex",
         bounded_staleness,
         reductions=(Reduction("asgd-convex", {}, target_values=SSP_DELAYS),),
-        **_convex(workers - 1, delayed.EFFECTIVE_SSP_DELAY),
+        **_convex(workers - 1, asynchronous_iid.EFFECTIVE_SSP_DELAY),
     ),
     gap_theorem(
         ASP,
         "asgd-sc-gap",
         asynchronous_weighted,
         reductions=(Reduction("bsp-sc-gap", NO_DELAY, target_values={n: UNIT}),),
-        **weighted_fields(ASP_CURVATURE, delayed.UNAVERAGED_VARIANCE, 4 * tauC),
+        **weighted_fields(ASP_CURVATURE, asynchronous_iid.UNAVERAGED_VARIANCE, 4 * tauC),
     ),
     gap_theorem(
         SSP,
         "ssp-sc-gap",
         bounded_staleness_weighted,
         reductions=(Reduction("asgd-sc-gap", {}, target_values=SSP_DELAYS),),
-        **weighted_fields(SSP_CURVATURE, delayed.UNAVERAGED_VARIANCE, 4 * (workers - 1)),
+        **weighted_fields(SSP_CURVATURE, asynchronous_iid.UNAVERAGED_VARIANCE, 4 * (workers - 1)),
     ),
     counterparts.with_bounded_gradients(
         FEEDBACK,
@@ -224,11 +224,11 @@ THEOREMS = (
 # --- Per-step inequalities ---
 
 STEP_INEQUALITIES = {
-    "asgd-convex": convex_checks(delayed.STEP_INEQUALITIES[ASP.name]),
-    "ssp-convex": convex_checks(delayed.STEP_INEQUALITIES[SSP.name]),
-    "asgd-sc-gap": weighted_checks(delayed.STEP_INEQUALITIES[ASP.name]),
-    "ssp-sc-gap": weighted_checks(delayed.STEP_INEQUALITIES[SSP.name]),
-    "asgd-feedback-convex": convex_checks(delayed.STEP_INEQUALITIES[FEEDBACK.name]),
+    "asgd-convex": convex_checks(asynchronous_iid.STEP_INEQUALITIES[ASP.name]),
+    "ssp-convex": convex_checks(asynchronous_iid.STEP_INEQUALITIES[SSP.name]),
+    "asgd-sc-gap": weighted_checks(asynchronous_iid.STEP_INEQUALITIES[ASP.name]),
+    "ssp-sc-gap": weighted_checks(asynchronous_iid.STEP_INEQUALITIES[SSP.name]),
+    "asgd-feedback-convex": convex_checks(asynchronous_iid.STEP_INEQUALITIES[FEEDBACK.name]),
 }
 
 # --- Trials and rates ---
@@ -244,15 +244,15 @@ def trials() -> list[Trial]:
 
     found = with_controls(feedback, faults.RESIDUAL_DROPPED)
     for name in "asgd-convex", "asgd-sc-gap":
-        found += with_controls(replace(asp, theorem=name), delayed.MORE_WORKERS)
+        found += with_controls(replace(asp, theorem=name), asynchronous_iid.MORE_WORKERS)
     for name in "ssp-convex", "ssp-sc-gap":
         found += with_controls(replace(ssp, theorem=name), faults.UNBOUNDED_STALENESS)
     return found
 
 
-SLOPE_ASP = replace(delayed.SLOPE_ASYNC, options={"d": 1, "radius": 1.0})
+SLOPE_ASP = replace(asynchronous_iid.SLOPE_ASYNC, options={"d": 1, "radius": 1.0})
 RATES: SlopeGrids = {
-    "asgd-convex": delayed.RATES[ASP.name],
+    "asgd-convex": asynchronous_iid.RATES[ASP.name],
     "asgd-sc-gap": (SLOPE_ASP, T_GRID, N_GRID),
-    "asgd-feedback-convex": counterparts.convex_grids(delayed.RATES, FEEDBACK.name),
+    "asgd-feedback-convex": counterparts.convex_grids(asynchronous_iid.RATES, FEEDBACK.name),
 }

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.catalogue import compressed_gossip as choco
+from theory.catalogue import compressed_gossip
 from theory.catalogue.error_feedback import contraction
 from theory.catalogue.shared import counterparts, faults, small_gain
 from theory.catalogue.shared.bounds import UNIT, ZERO, norm
@@ -30,7 +30,7 @@ from theory.theorem import Reduction
 def compressed_gossip_gain(proof: Proof) -> tuple[Vector, Inequality]:
     """Return the offset that compressed gossip leaves, and its gain."""
     start = Vector.deviation("s")
-    exchange = choco.exchange(proof)
+    exchange = compressed_gossip.exchange(proof)
     return start, gains.coupled_over_rounds(proof, exchange, norm(round_update), norm(start))
 
 
@@ -68,43 +68,47 @@ def weighted_gap(proof: Proof) -> sp.Expr:
     """
     start = Vector.deviation("s")
     norms = norm(round_update), norm(start)
-    exchange = choco.exchange(proof)
+    exchange = compressed_gossip.exchange(proof)
     gain = gains.weighted_coupled_over_rounds(proof, exchange, *norms, small_gain.weighted_radius)
     return small_gain.strongly_convex(proof, start, gain)
 
 
 NONCONVEX_THEOREM = small_gain.nonconvex_theorem(
     name="choco-nonconvex",
-    source=choco.CHOCO_SGD.source,
-    statement=choco.CHOCO_SGD.statement,
+    source=compressed_gossip.CHOCO_SGD.source,
+    statement=compressed_gossip.CHOCO_SGD.statement,
     derive=nonconvex,
-    setting=choco.EXCHANGE.extended("H"),
-    assumes=choco.ASSUMPTIONS,
-    gain=choco.DRIFT_PER_STEP,
-    reduction=Reduction("local-gossip-nonconvex", choco.PLAIN_GOSSIP),
-    conditions=(choco.CONTRACTION_CONDITION,),
+    setting=compressed_gossip.EXCHANGE.extended("H"),
+    assumes=compressed_gossip.ASSUMPTIONS,
+    gain=compressed_gossip.DRIFT_PER_STEP,
+    reduction=Reduction("local-gossip-nonconvex", compressed_gossip.PLAIN_GOSSIP),
+    conditions=(compressed_gossip.CONTRACTION_CONDITION,),
 )
 CONVEX_THEOREM = small_gain.convex_theorem(
     NONCONVEX_THEOREM,
     "choco-convex-similar",
     convex,
-    Reduction("local-gossip-convex", choco.PLAIN_GOSSIP),
+    Reduction("local-gossip-convex", compressed_gossip.PLAIN_GOSSIP),
 )
 
 # The exchange's two errors together have BOTH_ERRORS times the gain of the consensus error. The
 # weights must grow slowly compared with that.
-EXCHANGE_NORM = choco.UPDATE_NORM + consensus_step * (1 - lam)
+EXCHANGE_NORM = compressed_gossip.UPDATE_NORM + consensus_step * (1 - lam)
 BOTH_ERRORS = 1 + EXCHANGE_NORM * (1 + sp.sqrt(1 - delta)) / delta
 SLOW_WEIGHTS = 2 * gam * mu * BOTH_ERRORS * (R + H) <= 1
 WEIGHTED_THEOREM = small_gain.weighted_theorem(
     CONVEX_THEOREM,
     "choco-sc-similar",
     weighted_gap,
-    gain=choco.DRIFT_PER_STEP,
+    gain=compressed_gossip.DRIFT_PER_STEP,
     limit=1 / (L * (1 + 2 * EXCHANGE_NORM / delta) * (3 * R + 4 * H)),
-    conditions=(gam * L * (3 * R + 4 * H) <= 1, SLOW_WEIGHTS, choco.CONTRACTION_CONDITION),
+    conditions=(
+        gam * L * (3 * R + 4 * H) <= 1,
+        SLOW_WEIGHTS,
+        compressed_gossip.CONTRACTION_CONDITION,
+    ),
     reduction=Reduction(
-        "bsp-sc-gap", {H: UNIT, lam: ZERO} | choco.PLAIN_GOSSIP, Relation.IMPLIED_BY
+        "bsp-sc-gap", {H: UNIT, lam: ZERO} | compressed_gossip.PLAIN_GOSSIP, Relation.IMPLIED_BY
     ),
 )
 THEOREMS = (NONCONVEX_THEOREM, CONVEX_THEOREM, WEIGHTED_THEOREM)
@@ -123,15 +127,17 @@ STEP_INEQUALITIES = {
 
 def trials() -> list[Trial]:
     """Return runs that must pass the checks, and copies with one fault each that must fail."""
-    estimates = replace(choco.with_estimates(small_gain.TRIAL, "choco-nonconvex"), lr=0.01)
+    estimates = replace(
+        compressed_gossip.with_estimates(small_gain.TRIAL, "choco-nonconvex"), lr=0.01
+    )
     convex = replace(estimates, theorem="choco-convex-similar", options=counterparts.FAR_START)
-    weighted = choco.with_estimates(counterparts.WEIGHTED_TRIAL, "choco-sc-similar")
+    weighted = compressed_gossip.with_estimates(counterparts.WEIGHTED_TRIAL, "choco-sc-similar")
 
     return [
-        *with_controls(estimates, faults.LONGER_ROUNDS, choco.TOP_1),
+        *with_controls(estimates, faults.LONGER_ROUNDS, compressed_gossip.TOP_1),
         *small_gain.nonconvex_trials(estimates),
-        *with_controls(replace(convex, T=200), choco.TOP_1),
-        *with_controls(replace(weighted, lr=0.01), choco.TOP_1, faults.SHARED_NOISE),
+        *with_controls(replace(convex, T=200), compressed_gossip.TOP_1),
+        *with_controls(replace(weighted, lr=0.01), compressed_gossip.TOP_1, faults.SHARED_NOISE),
     ]
 
 

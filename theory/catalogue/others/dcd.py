@@ -18,7 +18,7 @@ from dataclasses import replace
 
 import sympy as sp
 
-from theory.catalogue import local_quantization as fedpaq
+from theory.catalogue import local_quantization
 from theory.catalogue.local_quantization import compressed_round_checks, exchange_loss_increase
 from theory.catalogue.shared import bounds, faults, lemmas
 from theory.catalogue.shared.bounds import UNIT, ZERO, Mechanisms, norm, stacked_vector
@@ -170,7 +170,7 @@ THEOREMS = (
             ),
             Reduction("bsp-nonconvex", {omega: ZERO, lam: ZERO, H: UNIT}, Relation.IMPLIED_BY),
         ),
-        equivalent_mutants=fedpaq.EXCHANGE_EQUIVALENT_MUTANTS
+        equivalent_mutants=local_quantization.EXCHANGE_EQUIVALENT_MUTANTS
         | {
             f"pythagoras#1.mean {kind}": "the term is dropped regardless of its coefficient"
             for kind in ("doubled", "dropped")

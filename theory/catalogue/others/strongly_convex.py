@@ -26,8 +26,7 @@ from typing import Any
 import sympy as sp
 
 from theory import symbols
-from theory.catalogue import local_sgd, second_moment
-from theory.catalogue import quantization as unbiased
+from theory.catalogue import local_sgd, quantization, second_moment
 from theory.catalogue.error_feedback import STICH, contraction
 from theory.catalogue.others import sampling
 from theory.catalogue.shared import bounds, faults, lemmas
@@ -170,7 +169,7 @@ def independent_masks(proof: Proof) -> sp.Expr:
     part |grad f|^2 of this. E|x - x*|^2 then contracts by 1 - gam mu, up to noise and
     heterogeneity.
     """
-    return _compressed_bound(proof, unbiased.independent_errors, 1 / (L * (1 + omega / n)))
+    return _compressed_bound(proof, quantization.independent_errors, 1 / (L * (1 + omega / n)))
 
 
 def shared_mask(proof: Proof) -> sp.Expr:
@@ -180,7 +179,7 @@ def shared_mask(proof: Proof) -> sp.Expr:
     divided by n, but heterogeneity does not enter. For a small step size, the progress towards x*
     pays for the part omega |grad f|^2, and E|x - x*|^2 contracts by 1 - gam mu, up to the noise.
     """
-    return _compressed_bound(proof, unbiased.shared_errors, 1 / (L * (1 + omega)))
+    return _compressed_bound(proof, quantization.shared_errors, 1 / (L * (1 + omega)))
 
 
 @on_first_use
@@ -233,7 +232,7 @@ def _reduces_to_bsp(
     return (Reduction("bsp-sc-const", at, Relation.IMPLIED_BY, target_values=target),)
 
 
-_QSGD, _QSGD_SHARED = unbiased.NONCONVEX_THEOREMS
+_QSGD, _QSGD_SHARED = quantization.NONCONVEX_THEOREMS
 (_ONE_PEER,) = second_moment.ONE_PEER_THEOREMS
 
 THEOREMS = (
@@ -305,10 +304,10 @@ THEOREMS = (
         _QSGD.source,
         _QSGD.statement,
         *_QSGD.assumes,
-        noise=unbiased.INDEPENDENT_VARIANCE,
+        noise=quantization.INDEPENDENT_VARIANCE,
         curvature=L * (1 + omega / n),
         derive=independent_masks,
-        setting=unbiased.INDEPENDENT_MASKS,
+        setting=quantization.INDEPENDENT_MASKS,
         reductions=_reduces_to_bsp({omega: ZERO}),
         equivalent_mutants=sampling.GAP_EQUIVALENT_MUTANTS,
     ),
@@ -317,10 +316,10 @@ THEOREMS = (
         _QSGD_SHARED.source,
         _QSGD_SHARED.statement,
         *_QSGD_SHARED.assumes,
-        noise=unbiased.SHARED_VARIANCE,
+        noise=quantization.SHARED_VARIANCE,
         curvature=L * (1 + omega),
         derive=shared_mask,
-        setting=unbiased.SHARED_MASK,
+        setting=quantization.SHARED_MASK,
         reductions=_reduces_to_bsp({omega: ZERO}),
         equivalent_mutants=sampling.GAP_EQUIVALENT_MUTANTS,
     ),
@@ -353,8 +352,8 @@ STEP_INEQUALITIES = {
     "asgd-sc": _from_nonconvex(
         second_moment.bounded_gradient_checks("asgd-sc"), delays=second_moment.max_delay
     ),
-    "qsgd-sc": _from_nonconvex(unbiased.STEP_INEQUALITIES["qsgd-nonconvex"]),
-    "qsgd-sc-shared": _from_nonconvex(unbiased.STEP_INEQUALITIES["qsgd-nonconvex-shared"]),
+    "qsgd-sc": _from_nonconvex(quantization.STEP_INEQUALITIES["qsgd-nonconvex"]),
+    "qsgd-sc-shared": _from_nonconvex(quantization.STEP_INEQUALITIES["qsgd-nonconvex-shared"]),
 }
 
 # --- Trials and rates ---
