@@ -16,8 +16,7 @@ and `heterogeneity2` accept either dtype and evaluate, in float64, the f defined
 
 from collections.abc import Mapping
 from contextlib import suppress
-from math import isfinite, nan, sqrt
-from numbers import Integral, Real
+from math import nan, sqrt
 from typing import Any
 
 import numpy as np
@@ -26,25 +25,9 @@ from mpiddl.arrays import Array
 from mpiddl.devices import device_of
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
-from mpiddl.system.validation import MAX_WORKERS, require_at_most
+from mpiddl.system.validation import MAX_WORKERS, require_at_most, require_integer, require_number
 
 IGNORE_OVERFLOW = np.errstate(over="ignore", invalid="ignore")  # training reports divergence
-
-
-def require_number(name: str, value: object, low: float = 0.0, *, strict: bool = False) -> float:
-    """Return option `value` as a finite float >= `low`, or > `low` if `strict`; else raise."""
-    if isinstance(value, Real) and isfinite(found := float(value)):
-        if found > low or (found == low and not strict):
-            return found
-    bound = f"above {low:g}" if strict else f"of at least {low:g}"
-    raise ConfigurationError(f"{name} = {value!r}: must be a finite number {bound}")
-
-
-def require_integer(name: str, value: object, low: int) -> int:
-    """Return option `value` as an int of at least `low`; else raise ConfigurationError."""
-    if isinstance(value, Integral) and (found := int(value)) >= low:
-        return found
-    raise ConfigurationError(f"{name} = {value!r}: must be an integer of at least {low}")
 
 
 def _dtype(value: Any) -> np.dtype[Any]:

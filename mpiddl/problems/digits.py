@@ -36,7 +36,6 @@ import numpy as np
 
 from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.problems import problems
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.datasets import load
 from mpiddl.problems.network import NeuralNetwork
 from mpiddl.problems.parts import Sequential
@@ -47,6 +46,7 @@ from mpiddl.problems.parts.pool import AvgPool, Reshape
 from mpiddl.problems.parts.residual import Residual
 from mpiddl.problems.parts.tanh import Tanh
 from mpiddl.problems.tabular import SoftmaxRegression
+from mpiddl.system.validation import require_integer, require_number
 
 CLASSES = 10
 TRAINING_ROWS = 1437

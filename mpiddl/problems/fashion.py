@@ -25,10 +25,10 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.digits import cnn
 from mpiddl.problems.network import NeuralNetwork
 from mpiddl.problems.parts.dense import perceptron
+from mpiddl.system.validation import require_integer, require_number
 
 CLASSES = 10
 SIDE = 28

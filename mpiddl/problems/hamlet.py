@@ -31,7 +31,6 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, ceil_div, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.datasets import load_text
 from mpiddl.problems.network import NeuralNetwork
 from mpiddl.problems.parts import Sequential
@@ -40,6 +39,7 @@ from mpiddl.problems.parts.lstm import LSTM
 from mpiddl.problems.parts.masked import MaskedPrediction
 from mpiddl.problems.parts.tied import TiedEmbedding
 from mpiddl.problems.parts.transformer import transformer
+from mpiddl.system.validation import require_integer, require_number
 
 VOCAB_SIZE = 65  # also the index of the mask token
 MASKED_FRACTION = 0.15

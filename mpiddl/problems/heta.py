@@ -28,10 +28,10 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, namespace, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event, problems
-from mpiddl.problems.base import IGNORE_OVERFLOW, require_integer, require_number
+from mpiddl.problems.base import IGNORE_OVERFLOW
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
 from mpiddl.problems.synthetic import SyntheticProblem
-from mpiddl.system.validation import MAX_WORKERS, require_at_most
+from mpiddl.system.validation import MAX_WORKERS, require_at_most, require_integer, require_number
 
 
 class NoiseBatch(NamedTuple):

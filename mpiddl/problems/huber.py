@@ -30,9 +30,9 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems import problems
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
 from mpiddl.problems.synthetic import SyntheticProblem
+from mpiddl.system.validation import require_integer, require_number
 
 
 @problems.register("huber")

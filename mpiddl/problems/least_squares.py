@@ -31,12 +31,12 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, namespace, random_stream
 from mpiddl.layout import Layout
 from mpiddl.problems import problems
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.datasets import load, standardised
 from mpiddl.problems.finite_sum import FiniteSum
 from mpiddl.problems.minimum import solve_semidefinite
 from mpiddl.problems.penalty import named_penalty, strong_convexity
 from mpiddl.problems.quadratic import SPECTRUM, spectrum_of
+from mpiddl.system.validation import require_integer, require_number
 
 
 class LeastSquares(FiniteSum):

@@ -13,8 +13,8 @@ import numpy as np
 
 from mpiddl.arrays import Array, namespace
 from mpiddl.problems import problems
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.synthetic import SyntheticProblem
+from mpiddl.system.validation import require_integer, require_number
 
 
 def nonconvex_value(L: float, x: Array) -> float:

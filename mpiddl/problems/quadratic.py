@@ -15,8 +15,8 @@ import numpy as np
 from mpiddl.arrays import Array, namespace
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.synthetic import SyntheticProblem
+from mpiddl.system.validation import require_integer, require_number
 
 SPECTRUM = tuple(float(a) for a in np.geomspace(0.01, 1.0, 10))
 

@@ -19,8 +19,9 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
-from mpiddl.problems.base import BaseProblem, require_integer
+from mpiddl.problems.base import BaseProblem
 from mpiddl.problems.sharding import DIRICHLET, dirichlet, disjoint, given, replicated
+from mpiddl.system.validation import require_integer
 
 _CACHED_DRAWS = 4096  # those of 32 workers in 128 steps
 _MAX_CACHED_BATCH = 32  # rows, which keeps the cache near 2 MB

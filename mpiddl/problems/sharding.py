@@ -19,7 +19,7 @@ import numpy as np
 
 from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems.base import require_integer
+from mpiddl.system.validation import require_integer
 
 DIRICHLET = "dirichlet"
 

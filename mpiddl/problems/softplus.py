@@ -16,10 +16,10 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.problems import problems
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.problems.logistic import error_probabilities
 from mpiddl.problems.minimum import newton
 from mpiddl.problems.synthetic import SyntheticProblem
+from mpiddl.system.validation import require_integer, require_number
 
 
 @problems.register("softplus")

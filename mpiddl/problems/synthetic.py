@@ -17,7 +17,8 @@ from mpiddl.arrays import Array, Purpose, namespace, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Constants, Event
-from mpiddl.problems.base import IGNORE_OVERFLOW, BaseProblem, require_integer, require_number
+from mpiddl.problems.base import IGNORE_OVERFLOW, BaseProblem
+from mpiddl.system.validation import require_integer, require_number
 
 
 def _equal_layers(d: int, layers: int) -> Layout:

@@ -19,13 +19,13 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl.problems.base import require_number
 from mpiddl.problems.least_squares import LeastSquares
 from mpiddl.problems.minimum import LinearMap, newton, weighted_gram
 from mpiddl.problems.network import CHUNK_ROWS, NeuralNetwork
 from mpiddl.problems.parts.dense import perceptron
 from mpiddl.problems.parts.entropy import cross_entropy_gradient, softmax
 from mpiddl.problems.penalty import strong_convexity
+from mpiddl.system.validation import require_number
 
 
 class RidgeRegression(LeastSquares):

@@ -29,9 +29,9 @@ from mpiddl.comm.engine import Task
 from mpiddl.comm.watchdog import BACKGROUND
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError, Diverged
-from mpiddl.problems.base import require_integer
 from mpiddl.runtime.log_file import LogFile, WorkerRecord
 from mpiddl.runtime.sketch import Sketch
+from mpiddl.system.validation import require_integer
 
 LOG_EVERY = 50  # the default steps between probes, in a long run
 # Before these steps, probes have these intervals. Each step is a multiple of the next interval.

@@ -5,6 +5,8 @@ The error for an option states `what` is required and gives an `example`.
 
 import sys
 import warnings
+from math import isfinite
+from numbers import Integral, Real
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import is_number
@@ -23,6 +25,22 @@ def require_at_most(count: int, limit: int, unit: str, remedy: str = "use fewer"
     """Raise ConfigurationError if `count` exceeds `limit`; `unit` is a plural such as "layers"."""
     if count > limit:
         raise ConfigurationError(f"{count:,} {unit} exceed the limit of {limit:,}: {remedy}")
+
+
+def require_number(name: str, value: object, low: float = 0.0, *, strict: bool = False) -> float:
+    """Return option `value` as a finite float >= `low`, or > `low` if `strict`; else raise."""
+    if isinstance(value, Real) and isfinite(found := float(value)):
+        if found > low or (found == low and not strict):
+            return found
+    bound = f"above {low:g}" if strict else f"of at least {low:g}"
+    raise ConfigurationError(f"{name} = {value!r}: must be a finite number {bound}")
+
+
+def require_integer(name: str, value: object, low: int) -> int:
+    """Return option `value` as an int of at least `low`; else raise ConfigurationError."""
+    if isinstance(value, Integral) and (found := int(value)) >= low:
+        return found
+    raise ConfigurationError(f"{name} = {value!r}: must be an integer of at least {low}")
 
 
 def check_integer(value: object, least: int, what: str, example: str) -> None:

@@ -8,6 +8,7 @@ components keep their spelling. Unknown names are left for the parsers to report
 """
 
 import re
+from typing import Any
 
 from mpiddl.architecture import architectures
 from mpiddl.architecture.topology import is_path, topologies
@@ -16,7 +17,7 @@ from mpiddl.compression import channel_types, compressors
 from mpiddl.compression.channels import split_channel
 from mpiddl.optim import optimizers
 from mpiddl.optim.rates import normalized_factor
-from mpiddl.registry import split_unquoted
+from mpiddl.registry import Registry, split_unquoted
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import normalized_size
 from mpiddl.synchronization import synchronizations
@@ -103,11 +104,15 @@ def part_position(part: str, first: int = 0) -> int | None:
         return OPTIMIZER if ">" in part else first
     if name.lower() == "signs" and ":" in part:  # the compressor of this name takes no argument
         return OPTIMIZER
-    for position in range(first, len(REGISTRIES)):
-        # A failed lookup imports a whole package, so ask only the registry that can have the name.
-        is_stateful = position == CHANNEL and split_channel(part)[1]
-        if (channel_types if is_stateful else REGISTRIES[position]).resolve(name):
-            return position
+
+    registries: list[Registry[Any]] = list(REGISTRIES)
+    if split_channel(part)[1]:
+        registries[CHANNEL] = channel_types
+    # A failed `resolve` imports a whole package, so it comes second.
+    for has_name in Registry.has_without_scan, Registry.resolve:
+        for position in range(first, len(registries)):
+            if has_name(registries[position], name):
+                return position
     return None
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 import sympy as sp
 
 from bench.output.rates import MEANINGS
-from mpiddl.problems.base import require_integer
+from mpiddl.system.validation import require_integer
 from mpiddl_extras.claims import families, implying, lower_bounds, neighbours
 from mpiddl_extras.claims.constants import hidden_constants
 from mpiddl_extras.claims.families import HardCase, Measurement

@@ -18,9 +18,13 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem
 from mpiddl.problems.attributes import NEEDED_TO_TRAIN, require_attributes
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.stragglers import parse as parse_stragglers
-from mpiddl.system.validation import MAX_SIMULATED_RANKS, require_at_most
+from mpiddl.system.validation import (
+    MAX_SIMULATED_RANKS,
+    require_at_most,
+    require_integer,
+    require_number,
+)
 from mpiddl.variant import Variant
 from mpiddl_extras.rules.runs.budget import Budget
 from mpiddl_extras.rules.runs.candidates import candidates, function_of, name_of, swept_workers

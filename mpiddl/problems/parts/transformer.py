@@ -11,7 +11,6 @@ deterministic.
 """
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems.base import require_integer
 from mpiddl.problems.parts import Layer, Sequential
 from mpiddl.problems.parts.attention import Attention
 from mpiddl.problems.parts.dense import Dense
@@ -19,6 +18,7 @@ from mpiddl.problems.parts.gelu import Gelu
 from mpiddl.problems.parts.norm import LayerNorm
 from mpiddl.problems.parts.positional import PositionalEmbedding
 from mpiddl.problems.parts.residual import Residual
+from mpiddl.system.validation import require_integer
 
 
 def transformer(length: int, width: int, heads: int, blocks: int, causal: bool) -> Sequential:

@@ -19,11 +19,11 @@ from mpiddl.arrays import Array, Purpose, block_slices, ceil_div, random_stream
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Constants, Event
-from mpiddl.problems.base import require_integer
 from mpiddl.problems.sampling import Batch, SampledProblem
 from mpiddl.problems.sharding import DIRICHLET, given
 from mpiddl.runtime.agreement import DATA_KEY, digest
 from mpiddl.system.launcher import rank
+from mpiddl.system.validation import require_integer
 from mpiddl_extras.pytorch.internals import BatchNorm, own_buffers
 from mpiddl_extras.pytorch.problem.accuracy import correct_predictions, rewards_labels
 from mpiddl_extras.pytorch.problem.arguments import check_choice, check_module

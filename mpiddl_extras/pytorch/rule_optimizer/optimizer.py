@@ -14,10 +14,10 @@ from torch.optim import Optimizer
 
 from mpiddl.arrays import Array, all_finite
 from mpiddl.errors import CheckpointError, ConfigurationError, Diverged, MpiddlError, PeerFailed
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.runtime import shutdown
 from mpiddl.runtime.arguments import ArgumentChecks
 from mpiddl.runtime.session import watched
+from mpiddl.system.validation import require_integer, require_number
 from mpiddl_extras.pytorch.conversions import Unconverted
 from mpiddl_extras.pytorch.garbage import collect_earlier_models
 from mpiddl_extras.pytorch.internals import in_backward, in_ddp_forward

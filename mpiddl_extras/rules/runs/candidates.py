@@ -12,9 +12,13 @@ from typing import NamedTuple
 from numpy import isscalar
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.rules import SHIPPED
-from mpiddl.system.validation import MAX_SIMULATED_RANKS, require_at_most
+from mpiddl.system.validation import (
+    MAX_SIMULATED_RANKS,
+    require_at_most,
+    require_integer,
+    require_number,
+)
 from mpiddl_extras.rules.runs.named import NamedRule, names_variant, require_own_parts
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
 from mpiddl_extras.rules.runtime.names import function_of as function_of

@@ -11,9 +11,13 @@ from typing import Any
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
-from mpiddl.problems.base import require_integer, require_number
 from mpiddl.rules import survey
-from mpiddl.system.validation import MAX_SIMULATED_RANKS, require_at_most
+from mpiddl.system.validation import (
+    MAX_SIMULATED_RANKS,
+    require_at_most,
+    require_integer,
+    require_number,
+)
 from mpiddl_extras.rules.checker.errors import NoProofError, RejectedError
 from mpiddl_extras.rules.checker.factors import exact
 from mpiddl_extras.rules.checker.facts import Assumptions

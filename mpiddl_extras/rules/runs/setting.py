@@ -19,13 +19,13 @@ from mpiddl.compression import Shapes
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem, problems
 from mpiddl.problems.attributes import require_attributes
-from mpiddl.problems.base import require_number
 from mpiddl.problems.finite_sum import FiniteSum
 from mpiddl.problems.penalty import PENALTIES
 from mpiddl.problems.quadratic import Quadratic
 from mpiddl.problems.sampling import SampledProblem
 from mpiddl.problems.sharding import DIRICHLET
 from mpiddl.registry import unknown_message
+from mpiddl.system.validation import require_number
 from mpiddl_extras.rules.analysis.quadratic import QuadraticTask
 from mpiddl_extras.rules.analysis.task import Choices, Task
 from mpiddl_extras.rules.runs.choices import FULL_BATCH

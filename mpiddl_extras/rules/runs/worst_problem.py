@@ -11,9 +11,10 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event
-from mpiddl.problems.base import IGNORE_OVERFLOW, require_integer
+from mpiddl.problems.base import IGNORE_OVERFLOW
 from mpiddl.problems.heta import NoiseBatch
 from mpiddl.problems.synthetic import SyntheticProblem
+from mpiddl.system.validation import require_integer
 from mpiddl_extras.rules.worst_case.result import Quadratics, WorstCase
 
 if TYPE_CHECKING:

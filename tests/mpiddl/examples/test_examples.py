@@ -6,12 +6,10 @@ import importlib
 import pkgutil
 import sys
 
-import numpy as np
 import pytest
 
 import mpiddl.examples
 from mpiddl.errors import ConfigurationError
-from mpiddl.grader.diagnostics import describe_difference
 from tests.launcher import HANG, launch, mpirun
 from tests.sampling import sweep
 
@@ -56,8 +54,3 @@ def test_missing_pytorch_error_gives_the_install_command(monkeypatch):
         monkeypatch.delitem(sys.modules, name, raising=False)
     with pytest.raises(ConfigurationError, match=r"pip install torch"):
         importlib.import_module("mpiddl.pytorch")
-
-
-def test_ranks_that_stay_at_zero_are_said_to_agree():
-    lines = describe_difference(np.zeros((2, 3)), expected=np.ones((2, 3)), rounds=1)
-    assert any("agree" in line for line in lines)

@@ -9,11 +9,10 @@ import sympy as sp
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.names.mentions import mentions_of
-from mpiddl.problems.base import require_integer
 from mpiddl.recipes import recipes
 from mpiddl.registry import closest_name
 from mpiddl.rules import SHIPPED
-from mpiddl.system.validation import require_at_most
+from mpiddl.system.validation import require_at_most, require_integer
 from mpiddl.variant import Variant
 from mpiddl.variant.spelling import split
 from mpiddl_extras.rules.runs.choices import COMPRESSOR, GRAPH
