@@ -10,7 +10,5 @@ A prediction combines a workload (the size and compute time of each layer), a bu
 Cost functions are derived from a description of the cluster (nodes, GPUs, NICs and fabric) or from
 measurements. Every `--network` option accepts the names of the clusters in clusters/.
 
-Reading order: workload.py, models.py, step.py, speeds.py, cluster.py, collectives.py, machine.py.
-The rest ranks whole methods, for `advise`: waiting.py, schedules.py, methods.py, step_counts.py,
-ranking.py, rungs.py, half_sum.py.
+Reading order: workload.py, models.py, step.py, speeds.py, cluster.py, machine.py.
 """

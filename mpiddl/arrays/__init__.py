@@ -7,6 +7,8 @@ independent of the order in which ranks start, and global generators are never u
 Long vectors are processed in cache-sized blocks: a chain of operations then passes over main memory
 once and reuses a small scratch buffer. A device array is a single block, because every operation
 on it is a kernel launch.
+
+kernels.py fuses such a chain into one kernel, and mpiddl/devices.py has all that needs CuPy.
 """
 
 from __future__ import annotations

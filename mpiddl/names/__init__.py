@@ -9,6 +9,8 @@ meaning in its row applies, and ``recipe:NAME`` is always the recipe:
 
 Training refuses a component's name if the recipe would add error feedback, a synchronization or an
 architecture to it.
+
+short_names.py has the bench's short names, and mentions.py finds where an unknown name is cited.
 """
 
 import re

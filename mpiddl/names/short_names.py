@@ -1,4 +1,4 @@
-"""The short names of the bench's rows. Elsewhere, names.py answers one with its variant string."""
+"""The short names of the bench's rows. Elsewhere, `resolve` answers one with its variant string."""
 
 NAMED_VARIANTS = {
     # synchronous all-reduce

@@ -21,7 +21,7 @@ should happen every few milliseconds; a slower layer may repeat its PARAMS_NEEDE
 for all layers, so the forward pass after it overlaps no communication.
 
 Reading order: whole.py, layerwise.py, fused.py; sizes.py, partitioned.py; timed.py,
-merged.py, planned.py.
+merged.py, planned.py. priority.py is no schedule: it orders the sends of a plan while a step runs.
 """
 
 from typing import Any, Protocol

@@ -1,1 +1,11 @@
-"""The interface to the operating system: the launcher, memory, files and installed packages."""
+"""The interface to the operating system: the launcher, memory, files and installed packages.
+
+launcher, startup    ranks, messages and exit codes; what is decided before MPI_Init
+commands             how a command ends after Ctrl-C or an error of the operating system
+host_memory, malloc  a host's free memory; the tuning of glibc's malloc
+caching              a cache that is limited by memory
+inputs, validation   reading users' files; checking what they have typed
+saving, symlinks     writing files whole; links among them
+packages, extras     finding the project's other packages; the table of what the extras add
+lazy                 submodules that load on first use
+"""

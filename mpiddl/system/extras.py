@@ -22,6 +22,7 @@ PARTS = {  # MODULE or MODULE:NAME in that package
     "bench peers": "measuring.peers_options:PeersOptions",
     "bench speed": "measuring.speed.options:SpeedOptions",
     "bench sweep with PyTorch": "pytorch.problem.seeding:seeded",
+    "the grader's theorem": "api:theory_of",
 }
 # The modules that train: their classes are built in, and their lines are not the user's.
 LIBRARY_PREFIXES = ("mpiddl.", *(f"{PACKAGE}.{x}" for x in ("pytorch", "launch", "rules.runtime")))

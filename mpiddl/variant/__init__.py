@@ -9,6 +9,9 @@ aggregated update. A single ``sgd:0.1`` is the outer optimizer if gradients are 
 per round, no gossip, no error feedback on updates), and the inner one otherwise. A single Adam
 behind error feedback on updates, with one step per round, is refused as ambiguous. Trailing parts
 may be left out; they default to ``allreduce / identity / whole / sgd:0.1``.
+
+spelling.py rewrites what people type in that form, and convergence.py warns of a variant that is
+likely to diverge. The step that runs a variant is in mpiddl/core.py.
 """
 
 from __future__ import annotations

@@ -67,6 +67,9 @@ def split(text: str) -> list[str]:
 
 def _pieces_in_part(pieces: list[str]) -> int:
     """Return how many of the texts between slashes form the next part; several if it has a path."""
+    if len(pieces) == 1:  # without a lookup, which would import a whole package if it failed
+        return 1
+
     name, colon, arguments = pieces[0].partition(":")
     if colon and "graph" in architectures.parameters(name):
         following = CHANNEL

@@ -14,5 +14,14 @@ Each has one owner:
     2. a switch changes only the exchange          session.py, which outlives its exchanges
     3. ranks that decide differently are found     waits.py
     4. an optimizer that shares updates is found   pytorch/local_steps/shared_updates.py
-    5. what is saved is whole                      mpiddl_extras/pytorch/handlers.py
+    5. what is saved is whole                      pytorch/handlers.py
+
+The other files, by subject:
+
+    settings.py, forms.py, exchange.py          the options, the variant's form and its exchange
+    passes.py, skipped_steps.py, optimizers.py  what the script does in a step
+    roll_call.py, places.py, preview.py         when all workers meet, and their model then
+    timings.py, spare_memory.py                 what `auto` measures
+    messages.py, report.py, staging.py          what the user is told
+    slurm.py                                    requeueing under Lightning
 """

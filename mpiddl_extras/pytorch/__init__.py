@@ -13,6 +13,16 @@ saving          puts the training state into PyTorch's state dicts, and resumes 
 rule_optimizer  `RuleOptimizer`, which runs a rule in your own loop
 problem         `TorchProblem`, a module for `mpiddl.run`, the simulator and the bench
 process_group   `torch.distributed` over MPI
+
+The other files, by subject:
+
+algorithm, recipe, script_check    which variant runs, and whether the script's settings fit it
+optimizer_exchange, bypass, probe  the optimizer's exchange; what is sent beside it; what is logged
+ownership, flat, tensors           the managed parameters, and their views as flat arrays
+residuals, unchanged, loss_scale   what earlier updates leave; untouched entries; `GradScaler`
+state, rates, handlers             state dicts as plain data; learning rates; deferred signals
+mean_model, conversions, garbage   the workers' mean; casts of a model; memory of earlier trials
+internals, versions                PyTorch's private API, and its tested versions
 """
 
 from datetime import timedelta

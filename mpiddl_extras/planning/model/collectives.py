@@ -5,8 +5,8 @@ The workers of a synchronous method are symmetric, so it suffices to model one.
 In an all-reduce, the GPUs of a node first reduce-scatter over a ring, and all-gather at the end.
 Their slices share the node's NICs, so inter-node cost depends on the size of the whole vector.
 Payloads that cannot be summed leave the node once for each of its GPUs, unless these form a group.
-Fabric congestion slows transfers between distant nodes (see cluster.py, which also defines alpha,
-beta and gamma).
+Fabric congestion slows transfers between distant nodes (see `bench.perfmodel.cluster`, which also
+defines alpha, beta and gamma).
 
 With one GPU per node, no congestion and equal blocks, the times equal those of
 `theory.communication.cost`. The double tree is accurate to one or two pipeline steps.

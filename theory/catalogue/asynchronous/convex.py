@@ -1,7 +1,7 @@
 """Asynchronous SGD on convex losses and any data: servers, Eager-SGD, stale gossip and AD-PSGD.
 
-The algorithm and the models y and v are those of `weighted`. Nothing bounds the gradients, or how
-the workers differ away from the optimum x*. Two things make it hard:
+The algorithm and the models y and v are those of `asynchronous`. Nothing bounds the gradients, or
+how the workers differ away from the optimum x*. Two things make it hard:
 
 1. Worker i pulls with grad f_i(x*) even at the optimum. These pulls cancel only when all workers
    have had their share of turns. The model z takes back those that have not cancelled yet.
@@ -9,7 +9,7 @@ the workers differ away from the optimum x*. Two things make it hard:
    progress beyond its share, and so turns that into progress on f.
 
 `theory.proof.axioms.turns` defines z and V. The bounds are for v, like those of other algorithms.
-Besides pi1, pi2, pimax and Rw of `weighted`, two constants describe the arrival order:
+Besides pi1, pi2, pimax and Rw of `asynchronous`, two constants describe the arrival order:
 
     Cw   for how many rounds a gradient stays missing from the models, or counts too much in them
     Mw   how far the workers are from their shares of the turns, in rounds

@@ -1,7 +1,7 @@
 """Asynchronous SGD on nonconvex losses and similar data, without bounded gradients.
 
-The algorithm, the models y, v and z and the constants are those of `weighted`. There, a bound on
-the gradients limits the distances between the three models. Here a loop closes instead, as in
+The algorithm, the models y, v and z and the constants are those of `asynchronous`. There, a bound
+on the gradients limits the distances between the three models. Here a loop closes instead, as in
 `shared.small_gain`: the distances are bounded by the gradients, on average over the run, and a
 gradient by that of f at z, the heterogeneity and the distances. This needs one more constant:
 

@@ -3,8 +3,8 @@
 The iteration is x_{t+1} = x_t - gam g_t with g_t = grad f(y_t) + xi_t and y_t = x_{t - tau_t},
 optionally with unbiased compression or error feedback. T counts server steps. If the server scales
 each push of n workers by 1/n, gam is the worker step size divided by n, and one clock is n steps.
-Gradients are applied one at a time even for s = 0; for a server that averages them, see `bsp`. The
-main derivation is in `theory.catalogue.shared.bounds`.
+Gradients are applied one at a time even for s = 0; for a server that averages them, see
+`synchronous`. The main derivation is in `theory.catalogue.shared.bounds`.
 
 Per-step inequalities, with n = 1 and the measured m = grad f(y_t):
 

@@ -1,7 +1,7 @@
 """Asynchronous SGD on identical data, under any arrival order.
 
-The recursion is that of `delayed`, but no delay appears in the bound or its condition. Eager-SGD is
-the same recursion, with the gradients of an all-reduce applied one by one.
+The recursion is that of `asynchronous_iid`, but no delay appears in the bound or its condition.
+Eager-SGD is the same recursion, with the gradients of an all-reduce applied one by one.
 
 Per-step inequalities, with the averages A of |grad f(x)|^2 and M of |grad f(y)|^2:
 
