@@ -24,8 +24,8 @@ pytestmark = pytest.mark.slow
 def loaded_modules(variant, before=""):
     """Return how many of the project's modules rank 0 of 2 has loaded after one step."""
     job = launch(2, ["-c", PROGRAM.format(variant=variant, before=before)], HANG)
-    assert job.returncode == 0, job.stderr
-    return int(job.stdout)
+    assert job.code == 0, job.all
+    return int(job.out)
 
 
 @pytest.mark.parametrize(
