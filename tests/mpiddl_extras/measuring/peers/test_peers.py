@@ -163,7 +163,8 @@ def test_gaps_in_the_heap_are_not_growth():
 
 
 PEAK_WITH_GAPS = """
-import sys
+import ctypes
+import gc
 from contextlib import nullcontext
 from types import SimpleNamespace
 from mpiddl_extras.measuring.peers import memory
@@ -175,9 +176,22 @@ def work():
     blocks.append(b"1" * 30_000_000)  # too large for the gaps
     blocks.append(b"1" * 20_000_000)
 
+def fill_old_gaps():
+    # In one of these, a small block of `work` would not keep two large ones from merging.
+    gc.collect()
+    malloc.release_free_memory()
+    sbrk = memory.LIBC.sbrk
+    sbrk.restype, sbrk.argtypes = ctypes.c_void_p, [ctypes.c_ssize_t]
+    end_of_heap = sbrk(0)
+    while sbrk(0) == end_of_heap:
+        held.append(b"1" * 100_000)
+
 malloc.retain_freed_memory()
+held = [b"1" * size for size in (110_000,) * 60]
+del held[::2]  # gaps, such as imports leave in varying numbers
 one_rank = SimpleNamespace(allgather=lambda own: [own])
 for context in (malloc.without_gaps, nullcontext):
+    fill_old_gaps()
     with context():
         print(memory.peak_memory(one_rank, work))
 """
