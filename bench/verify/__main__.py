@@ -32,10 +32,6 @@ from bench.verify.summary import Failure, Results, closing_lines
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.commands import run_command
 from mpiddl.system.saving import save_text
-from mpiddl_extras.claims import instances, lower_bounds
-from mpiddl_extras.rules.commands.prove import descent, last_iterate, quadratics
-from mpiddl_extras.rules.commands.prove import verification as proofs
-from mpiddl_extras.rules.prover.result import CONVEX, NONCONVEX, PL, STRONGLY_CONVEX
 from theory.__main__ import main as theory_command
 from theory.catalogue import THEOREMS
 from theory.verify import command as verification
@@ -48,7 +44,6 @@ STEP_1_FILES = {
     THEORY_FILE.name: json_keys("name symbolic"),
     RATES_FILE.name: Signature(("linear speed",)),
 }
-QUICK_PROOF_STRIDE = 3  # --quick proves every third rule of the survey, and the stale one
 PASSED_ON_HELP = """\
 options that are passed on to `python -m mpiddl bench verify`:
   --only NAME,..  which theorems; default: all
@@ -64,7 +59,7 @@ What is trusted
 SKIPPED_IF_QUICK = """\
 Left out, because this run had --quick
   A plain `make verify-theory` also measures the rates, and checks that altered proofs are rejected.
-  It has more MPI runs, and more checks of the automatic prover."""
+  It has more MPI runs too."""
 
 
 def main(argv: Sequence[str]) -> int:
@@ -95,15 +90,13 @@ def main(argv: Sequence[str]) -> int:
     check_folder(options.out, RESULT_FILES)
 
     names = list(dict.fromkeys(options.only or THEOREMS))
-    groups = {} if options.only else _groups_of_other_checks(options.quick)
+    groups = {} if options.only else _groups_of_other_checks()
     tasks = {name: task for group in groups.values() for name, task in group.items()}
     tasks |= verification.tasks_of(options.only, options.quick, options.seed)
     subject = f"{len(names)} convergence theorem{'s' if len(names) > 1 else ''}"
     print(f"Checking {subject}.")
     if supporting := len(tasks) - len(names):
-        print(
-            f"{supporting} more checks test their lemmas, other formulas and the automatic prover."
-        )
+        print(f"{supporting} more checks test their lemmas, and simulated asynchronous runs.")
     print()
 
     print("Step 1 of 2: derive each bound, and test it on its algorithm in NumPy", flush=True)
@@ -201,12 +194,8 @@ def _write_rates() -> list[Failure]:
     return [Failure(f"theory {name}", f"exit code {code}") for name, code in codes.items() if code]
 
 
-def _groups_of_other_checks(quick: bool) -> Mapping[str, verification.Tasks]:
+def _groups_of_other_checks() -> Mapping[str, verification.Tasks]:
     """Return the tasks besides those of `theory verify`, by their line in the summary."""
-    on_quadratics: verification.Tasks = {
-        f"{name} on quadratics": partial(quadratics.failures, name)
-        for name in quadratics.THEOREMS_OF
-    }
     in_own_order: verification.Tasks = {
         f"async-weighted on {variant} with {name}": partial(weights.check_named_run, variant, name)
         for variant in weights.VARIANTS
@@ -219,44 +208,10 @@ def _groups_of_other_checks(quick: bool) -> Mapping[str, verification.Tasks]:
         for variant in weights.VARIANTS
         for name in weights.TIMINGS
     }
-    on_instances: verification.Tasks = {
-        f"lower bound of the {cause}": partial(instances.failures, cause)
-        for cause in lower_bounds.CAUSES
-    }
-    groups = {
-        "rules of the survey obey their theorems on quadratics": on_quadratics,
+    return {
         "simulated runs obey async-weighted, with their orders' constants": in_own_order,
         "such runs obey async-nonconvex, async-convex and async-sc-gap too": on_any_data,
-        "lower bounds for claimed rates hold on their instances": on_instances,
     }
-
-    # The theorems of each class of losses, and the wrong rules that must get none.
-    others = [name for name in proofs.RULES if name != proofs.STALE]
-    sample = [*others[::QUICK_PROOF_STRIDE], proofs.STALE] if quick else [*proofs.RULES]
-    of_choco: verification.Tasks = {}
-    wrong: verification.Tasks = {}
-    for losses in STRONGLY_CONVEX, CONVEX, NONCONVEX:
-        if losses == STRONGLY_CONVEX:
-            failures = partial(proofs.failures, quick=quick)
-        else:
-            failures = partial(descent.failures, losses=losses, quick=quick)
-        proved: verification.Tasks = {}
-        for name in sample:
-            if (name, losses) not in descent.WITHOUT_PROOF:
-                group = of_choco if name == proofs.DAMPED_CHOCO else proved
-                group[f"{losses} proof of {name}"] = partial(failures, name)
-        groups[f"{losses} proofs of the survey's rules hold on runs, and break if changed"] = proved
-        wrong[f"wrong rules get no {losses} proof"] = partial(failures, proofs.WRONG_RULES)
-    groups["such proofs of choco with gamma = 0.03 do too; its default gets none"] = of_choco
-    groups["sets of wrong rules get no proof of convergence"] = wrong
-
-    in_mu: verification.Tasks = {}
-    for name in ["sgd"] if quick else last_iterate.STEP_SIZES:
-        for losses in STRONGLY_CONVEX, PL:
-            task = partial(last_iterate.failures, name, losses)
-            in_mu[f"{losses} proof of {name} for any mu"] = task
-    groups["bounds for any mu hold on runs, and their controls fail"] = in_mu
-    return groups
 
 
 if __name__ == "__main__":

@@ -223,7 +223,7 @@ class Results:
             ),
             Count.of(
                 (not failures_of(result) for result in others),
-                "checks of lemmas, other formulas and mpiddl's automatic prover passed.",
+                "checks of lemmas and of simulated asynchronous runs passed.",
             ),
         ]
         return [count for count in counts if count.total]

@@ -36,7 +36,6 @@ from mpiddl_extras.planning.survey.fit import INFINIBAND, MODELS
 from mpiddl_extras.planning.survey.methods import METHODS
 from mpiddl_extras.planning.survey.table import calibration_table
 from mpiddl_extras.rules.api import analyse_rule, compare_curves
-from mpiddl_extras.rules.commands.prove.verification import OPTIONS
 from mpiddl_extras.rules.prover.result import RuleProof
 from mpiddl_extras.rules.prover.trials import Trial, squared_distances
 from mpiddl_extras.rules.runs.curves import CurveComparison
@@ -236,7 +235,8 @@ def last_iterate(figure: Figure) -> None:
     """One formula bounds the runs for every mu."""
     proof = prove_rule("stale_sgd", mu="any")
     assert proof.bound is not None
-    rule = question_of("stale_sgd", survey.stale_sgd, OPTIONS).rule
+    options = {"L": 1.0, "mu": 0.1, "workers": 4} | (prove_rule.__kwdefaults__ or {})
+    rule = question_of("stale_sgd", survey.stale_sgd, options).rule
     rounds = np.arange(1, 3001)
     values = {"lr": 0.1, "R": 1, "sigma": 0.1, "n": 4}
 

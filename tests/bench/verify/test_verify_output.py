@@ -15,7 +15,6 @@ from bench.verify import __main__ as verify_theory
 from bench.verify import overview, report
 from bench.verify.judging import LibraryResult
 from mpiddl.errors import ConfigurationError
-from mpiddl_extras.rules.commands.prove import quadratics
 from theory.catalogue import THEOREMS
 from theory.testbed.measured import CheckResult
 from theory.verify import command
@@ -183,15 +182,14 @@ def test_a_failure_reaches_the_short_output_and_the_verdicts(output, reason, res
     assert "FAILS" in text.splitlines()[-1]
 
 
-def test_a_failure_on_quadratics_fails_its_theorem(output, monkeypatch):
-    comparison = SimpleNamespace(theorem=THEOREMS[NAME], failures=["it diverges"])
-    monkeypatch.setattr(quadratics, "comparisons", lambda _: [comparison])
-    _, text = output(tasks={"local_sgd on quadratics": quadratics.failures("local_sgd")})
+def test_a_failure_of_a_simulated_run_fails_the_theorem_that_it_names(output):
+    name = next(iter([*verify_theory._groups_of_other_checks().values()][-1]))
+    _, text = output(tasks={name: [f"{NAME}: it diverges"]})
     assert verdicts(text) == "FAILS HOLDS"
 
 
 def test_many_failures_keep_their_details(output):
-    groups = verify_theory._groups_of_other_checks(quick=False)
+    groups = verify_theory._groups_of_other_checks()
     tasks = {name: [f"wrong (by {len(name)})"] for group in groups.values() for name in group}
     code, text = output(tasks=tasks)
 

@@ -136,7 +136,7 @@ def test_every_task_of_verify_theory_can_go_to_another_process():
 
     from bench.verify.__main__ import _groups_of_other_checks
 
-    groups = _groups_of_other_checks(quick=False)
+    groups = _groups_of_other_checks()
     assert pickle.loads(pickle.dumps(groups)).keys() == groups.keys()
 
 

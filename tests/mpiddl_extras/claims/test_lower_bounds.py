@@ -4,10 +4,11 @@ import pytest
 import sympy as sp
 
 from mpiddl import check_rate
-from mpiddl_extras.claims import instances, lower_bounds
+from mpiddl_extras.claims import lower_bounds
 from mpiddl_extras.claims.monomials import DISTANCE, p, with_units
 from mpiddl_extras.claims.statement import read_claim
 from mpiddl_extras.claims.subjects import SUBJECTS
+from tests.mpiddl_extras.claims import instances
 from theory.rates.orders import GRADIENT_SCALES
 from theory.symbols import H, L, T, mu, n
 

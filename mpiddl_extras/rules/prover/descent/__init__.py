@@ -7,5 +7,4 @@
 | `search`  | the largest step size, and the choice of a bound                          |
 | `theorem` | what a certificate proves: bounds, the order, the speed-up                |
 | `wording` | the same as sentences, as SymPy and as LaTeX                              |
-| `trials`  | runs on hard functions, which no proved bound may lie below               |
 """

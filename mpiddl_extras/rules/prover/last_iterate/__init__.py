@@ -7,5 +7,4 @@ It builds on `descent`, whose plan and semidefinite program it uses.
 | `search`  | the step size and the decay at which a bound is sought     |
 | `theorem` | what a certificate proves: the bound, and a tuned step     |
 | `wording` | the same as sentences, as SymPy and as LaTeX               |
-| `trials`  | runs on losses whose mu is known                           |
 """

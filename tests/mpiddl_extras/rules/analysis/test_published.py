@@ -8,9 +8,9 @@ import pytest
 
 from mpiddl.rules import gallery, survey
 from mpiddl_extras.rules.checker import reading
-from mpiddl_extras.rules.commands.prove.verification import OPTIONS
 from mpiddl_extras.rules.prover.search import best_rate
 from mpiddl_extras.rules.runs.prove import question_of
+from tests.mpiddl_extras.rules.prover.strongly_convex_checks import OPTIONS
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,6 @@ from mpiddl import ConfigurationError, analyse_rule, prove_rule
 from mpiddl.rules import async_momentum, fedbuff, stale_sgd
 from mpiddl_extras.rules.checker.algorithm import read_algorithm
 from mpiddl_extras.rules.checker.facts import Knowledge
-from mpiddl_extras.rules.commands.prove import verification
 from mpiddl_extras.rules.prover.search import best_rate, largest_steps
 from mpiddl_extras.rules.runs.proof_replay import TraceDiffersError, require_same_as_run
 from mpiddl_extras.rules.runs.prove import question_of
@@ -22,11 +21,12 @@ from mpiddl_extras.rules.runtime.recording import NotTraceable
 from mpiddl_extras.rules.runtime.staleness import StaleReads
 from mpiddl_extras.rules.runtime.worker import Workload
 from mpiddl_extras.rules.worst_case.delays import unstable_step
+from tests.mpiddl_extras.rules.prover import strongly_convex_checks
 from tests.sampling import sweep
 
 
 def ask(function, **options):
-    return question_of("rule", function, verification.OPTIONS | options)
+    return question_of("rule", function, strongly_convex_checks.OPTIONS | options)
 
 
 def models_of(function, rounds, seed=0, workload=None, lr=0.1):
@@ -209,9 +209,12 @@ def test_the_theorem_names_its_delays_and_its_certificate_covers_no_longer_ones(
 
 @pytest.mark.slow
 def test_verify_theory_needs_its_control_to_fail(monkeypatch):
-    assert verification.failures("stale_sgd", quick=True) == []
-    monkeypatch.setattr(verification, "BEYOND_LIMIT", stale_sgd)
-    assert verification.UNNOTICED_DELAYS in verification.failures("stale_sgd", quick=True)[0]
+    assert strongly_convex_checks.failures("stale_sgd", quick=True) == []
+    monkeypatch.setattr(strongly_convex_checks, "BEYOND_LIMIT", stale_sgd)
+    assert (
+        strongly_convex_checks.UNNOTICED_DELAYS
+        in strongly_convex_checks.failures("stale_sgd", quick=True)[0]
+    )
 
 
 def test_the_branches_of_a_coin_share_the_delay_of_a_read_but_not_of_two_reads():

@@ -21,17 +21,17 @@ from mpiddl_extras.rules.checker.errors import RejectedError
 from mpiddl_extras.rules.checker.factors import exact, exact_together
 from mpiddl_extras.rules.checker.forms import DEVIATION, Product, QuadraticForm
 from mpiddl_extras.rules.checker.positivity import Blocks, is_positive_definite
-from mpiddl_extras.rules.commands.prove import verification
 from mpiddl_extras.rules.prover import NoProofError
 from mpiddl_extras.rules.prover.search import best_rate, least_bound, slower_rate
 from mpiddl_extras.rules.prover.template import make_template
 from mpiddl_extras.rules.prover.theorem import Certificate, LinearConvergence, round_down, round_up
 from mpiddl_extras.rules.runs.proof_replay import require_same_as_run
 from mpiddl_extras.rules.runs.prove import prove_rule, question_of
+from tests.mpiddl_extras.rules.prover import strongly_convex_checks
 
 
 def ask(rule, **options):
-    return question_of("rule", rule, verification.OPTIONS | options)
+    return question_of("rule", rule, strongly_convex_checks.OPTIONS | options)
 
 
 def rate_of(rule, lr, **options):
@@ -455,22 +455,22 @@ def test_a_negative_multiplier_is_rejected():
         question.check(replace(claim, multipliers=[start, step, [-1e-300, *end[1:]]]))
 
 
-@pytest.mark.parametrize("name", ["d_psgd", "error_feedback", verification.WRONG_RULES])
+@pytest.mark.parametrize("name", ["d_psgd", "error_feedback", strongly_convex_checks.WRONG_RULES])
 def test_verification_passes(name):
-    assert verification.failures(name, quick=True) == []
+    assert strongly_convex_checks.failures(name, quick=True) == []
 
 
 def test_verification_fails_if_the_checker_accepts_everything(monkeypatch):
     monkeypatch.setattr(Blocks, "are_positive", lambda *_: True)
-    assert len(verification.failures("sgd", quick=True)) == 8
+    assert len(strongly_convex_checks.failures("sgd", quick=True)) == 8
 
 
 @pytest.mark.slow
 def test_the_hard_functions_expose_a_wrong_bound_and_a_wrong_step_size():
     question = ask(survey.sgd)
     claim = least_bound(question, 0.1, 0.982, 1, {"R2": 1, "sigma2": 1})
-    assert 0.95 < verification.largest_excess(question, claim) <= 1
+    assert 0.95 < strongly_convex_checks.largest_excess(question, claim) <= 1
     alone = ask(lambda w, state, lr: setattr(state, "x", state.x - lr * w.grad(state.x)))
-    assert verification.largest_excess(question, claim, run=alone) > 2
-    assert not verification.grows(question, 1.99)
-    assert verification.grows(question, 2.02)
+    assert strongly_convex_checks.largest_excess(question, claim, run=alone) > 2
+    assert not strongly_convex_checks.grows(question, 1.99)
+    assert strongly_convex_checks.grows(question, 2.02)

@@ -15,8 +15,6 @@ import pytest
 import sympy as sp
 
 from mpiddl.rules import gallery, survey
-from mpiddl_extras.rules.commands.prove import quadratics
-from mpiddl_extras.rules.commands.prove.quadratics import on_lazy_ring
 from mpiddl_extras.rules.formulas import derivation, stability
 from mpiddl_extras.rules.formulas.check import Check
 from mpiddl_extras.rules.formulas.derivation import UNCONFIRMED, derive
@@ -26,6 +24,8 @@ from mpiddl_extras.rules.formulas.printing import MAX_LENGTH, TEXT
 from mpiddl_extras.rules.formulas.result import LABELS, Formulas
 from mpiddl_extras.rules.formulas.series import Series
 from mpiddl_extras.rules.formulas.symbols import c, gap, h, lr, n, omega, sigma, x_star, zeta
+from mpiddl_extras.rules.runs import quadratics
+from mpiddl_extras.rules.runs.quadratics import on_lazy_ring
 from tests.mpiddl_extras.rules.formulas import formula_rules as rules
 from theory import symbols as notation
 from theory.catalogue import THEOREMS
@@ -540,12 +540,15 @@ def by_label(rows):
         ("pipe_sgd", "delay-stability", "conditions", notation.gam, 0.99, "allows 1.01 times"),
     ],
 )
-def test_a_bound_that_is_too_small_fails(
-    monkeypatch, capsys, rule, name, field, symbol, factor, message
-):
+def test_a_bound_that_is_too_small_fails(monkeypatch, rule, name, field, symbol, factor, message):
     monkeypatch.setattr(quadratics, "THEOREMS_OF", {rule: (name,)})
-    assert quadratics.main() == 0
+    assert quadratics.failures(rule) == []
     changed = sp.sympify(getattr(THEOREMS[name], field)).subs(symbol, factor * symbol)
     monkeypatch.setitem(THEOREMS, name, replace(THEOREMS[name], **{field: changed}))
-    assert quadratics.main() == 1
-    assert message in capsys.readouterr().out
+    assert message in "; ".join(quadratics.failures(rule))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rule", quadratics.THEOREMS_OF)
+def test_a_rule_of_the_survey_obeys_its_theorems_on_quadratics(rule):
+    assert quadratics.failures(rule) == []

@@ -16,9 +16,9 @@ from mpiddl.rules import gallery, survey
 from mpiddl_extras.rules.checker.descent import Descent
 from mpiddl_extras.rules.checker.errors import RejectedError
 from mpiddl_extras.rules.checker.positivity import Blocks
-from mpiddl_extras.rules.commands.prove import descent
 from mpiddl_extras.rules.prover.descent.search import least_bound
 from mpiddl_extras.rules.prover.descent.theorem import ProvedBound
+from tests.mpiddl_extras.rules.prover import descent_checks
 from theory.catalogue import THEOREMS
 
 ONES = dict.fromkeys(("Delta", "R", "sigma", "zeta"), 1) | {"n": 4}
@@ -262,7 +262,7 @@ def test_a_range_without_a_bound_states_its_assumption_on_the_data():
 
 
 def test_a_centre_that_does_not_start_at_the_model_is_rejected():
-    question = descent.question_about(survey.sgd, "convex")
+    question = descent_checks.question_about(survey.sgd, "convex")
     conditions, plan = question.conditions(0.5)
     with pytest.raises(RejectedError, match="starts at x0"):
         Descent(conditions.algorithm, question.assumptions, plan.template, plan.z.weights * 0)
@@ -372,15 +372,15 @@ def test_smaller_steps_are_not_claimed_for_a_rule_with_a_hole():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("losses", ["nonconvex", "convex"])
-@pytest.mark.parametrize("name", ["error_feedback", descent.WRONG_RULES])
+@pytest.mark.parametrize("name", ["error_feedback", descent_checks.WRONG_RULES])
 def test_verification_passes(name, losses):
-    assert descent.failures(name, losses, quick=True) == []
+    assert descent_checks.failures(name, losses, quick=True) == []
 
 
 @pytest.mark.slow
 def test_verification_fails_if_the_checker_accepts_everything(monkeypatch):
     monkeypatch.setattr(Blocks, "are_positive", lambda *_: True)
-    assert len(descent.failures("sgd", "nonconvex", quick=True)) == 8
+    assert len(descent_checks.failures("sgd", "nonconvex", quick=True)) == 8
 
 
 @pytest.mark.slow
@@ -389,10 +389,13 @@ def test_the_hard_functions_nearly_attain_a_bound_and_expose_shorter_steps(losse
     def shorter(worker, state, lr):
         survey.sgd(worker, state, 0.7 * lr)
 
-    question = descent.question_about(survey.sgd, losses)
+    question = descent_checks.question_about(survey.sgd, losses)
     bound = ProvedBound(question, least_bound(question, 0.99))
-    assert 0.8 < descent.largest_excess(bound, question.rule) <= 1
+    assert 0.8 < descent_checks.largest_excess(bound, question.rule) <= 1
     for wrong in shorter, never_averages:
-        assert descent.largest_excess(bound, descent.question_about(wrong, losses).rule) > 1
+        assert (
+            descent_checks.largest_excess(bound, descent_checks.question_about(wrong, losses).rule)
+            > 1
+        )
     expression = bound_at(proof_of("sgd", losses), lr=0.1, T=7)
     assert bound.at(0.1, 7, sigma=1, zeta=1, Delta=1, R=1) == pytest.approx(expression)

@@ -17,10 +17,10 @@ from mpiddl.__main__ import main
 from mpiddl.rules import gallery, survey
 from mpiddl_extras.rules.checker.errors import RejectedError
 from mpiddl_extras.rules.checker.last_iterate import LastIterateConditions
-from mpiddl_extras.rules.commands.prove import last_iterate
-from mpiddl_extras.rules.prover.last_iterate.trials import Losses, Problem
 from mpiddl_extras.rules.prover.step_sizes import rising_proofs
 from mpiddl_extras.rules.prover.trials import DIMENSION
+from tests.mpiddl_extras.rules.prover import last_iterate_checks
+from tests.mpiddl_extras.rules.prover.last_iterate_trials import Losses, Problem
 
 both_classes = pytest.mark.parametrize("losses", ["strongly convex", "pl"])
 
@@ -141,7 +141,7 @@ def test_a_changed_decay_is_rejected(losses, decay):
 
 
 def test_the_error_needs_one_weight_at_all_levels():
-    bound = last_iterate.bound_of("sgd", "pl")
+    bound = last_iterate_checks.bound_of("sgd", "pl")
     conditions, _ = bound.question.conditions(bound.step_size)
     claim = bound.certificate.bound
     claim.levels[-1].lyapunov[0] += Fraction(1, 10**30)  # too little to break an inequality
@@ -161,7 +161,7 @@ def test_the_wavy_loss_is_smooth_and_pl_but_not_convex():
 
 
 def test_workers_with_unequal_curvatures_meet_the_assumptions():
-    problem = last_iterate.UNEQUAL
+    problem = last_iterate_checks.UNEQUAL
     line = np.linspace(-20, 20, 2001)
     x = line[:, None] * np.ones((4, 1, 1, DIMENSION))
     gradients = Losses([problem]).gradients(x)
@@ -174,17 +174,19 @@ def test_workers_with_unequal_curvatures_meet_the_assumptions():
 
 @pytest.mark.slow
 def test_verification_fails_without_the_terms_in_zeta(monkeypatch):
-    complete = last_iterate.expression
-    monkeypatch.setattr(last_iterate, "expression", lambda bound: complete(bound).subs("zeta", 0))
-    assert "times the bound" in last_iterate.failures("error_feedback", "strongly convex")[0]
+    complete = last_iterate_checks.expression
+    monkeypatch.setattr(
+        last_iterate_checks, "expression", lambda bound: complete(bound).subs("zeta", 0)
+    )
+    assert "times the bound" in last_iterate_checks.failures("error_feedback", "strongly convex")[0]
 
 
 @pytest.mark.slow
 def test_verification_fails_if_the_checker_overstates_the_rate(monkeypatch):
-    assert last_iterate.failures("momentum", "pl") == []
+    assert last_iterate_checks.failures("momentum", "pl") == []
     speed = LastIterateConditions.speed
     monkeypatch.setattr(LastIterateConditions, "speed", lambda *given: 2 * speed(*given))
-    assert "times the bound" in last_iterate.failures("momentum", "pl")[0]
+    assert "times the bound" in last_iterate_checks.failures("momentum", "pl")[0]
 
 
 @pytest.mark.slow

@@ -18,13 +18,13 @@ from mpiddl.rules import gallery, survey
 from mpiddl_extras.rules.analysis.quadratic import QuadraticTask
 from mpiddl_extras.rules.analysis.task import Task
 from mpiddl_extras.rules.commands.prove import heartbeat
-from mpiddl_extras.rules.commands.prove.verification import OPTIONS
 from mpiddl_extras.rules.prover.data import variance_bounds
 from mpiddl_extras.rules.prover.search import best_rate
 from mpiddl_extras.rules.runs.prove import question_of
 from mpiddl_extras.rules.runs.proving import prove_on_data, with_bound
 from mpiddl_extras.rules.runs.setting import task_of
 from tests.launcher import wait_until
+from tests.mpiddl_extras.rules.prover.strongly_convex_checks import OPTIONS
 from theory.curves.objective import LinearModel
 
 pytestmark = pytest.mark.slow

@@ -45,8 +45,8 @@ def rule_result(module):
 def proof_result(module):
     """Return how many rounds a proof reads of `written`. It raises if the rule is not covered."""
     from mpiddl_extras.rules.checker.algorithm import read_algorithm
-    from mpiddl_extras.rules.commands.prove.verification import OPTIONS
     from mpiddl_extras.rules.runs.prove import question_of
+    from tests.mpiddl_extras.rules.prover.strongly_convex_checks import OPTIONS
 
     rule = question_of("written", module.written, OPTIONS).rule
     return [len(read_algorithm(rule, 4, 0.1).reading.rounds)]

@@ -1,4 +1,4 @@
-"""The step of `make verify-theory` for the bounds on the last iterate, which are formulas in mu."""
+"""Checks of the bounds on the last iterate, which are formulas in mu."""
 
 from collections.abc import Iterator
 from math import log
@@ -7,14 +7,14 @@ import numpy as np
 import sympy as sp
 
 from mpiddl.arrays import Array
-from mpiddl_extras.rules.commands.prove.verification import OPTIONS, RULES, STANDARD_ERRORS
 from mpiddl_extras.rules.prover.descent.theorem import DescentQuestion
 from mpiddl_extras.rules.prover.last_iterate.search import bound_at
 from mpiddl_extras.rules.prover.last_iterate.theorem import LastIterateBound
-from mpiddl_extras.rules.prover.last_iterate.trials import Losses, Problem, errors
 from mpiddl_extras.rules.prover.last_iterate.wording import expression
 from mpiddl_extras.rules.prover.result import ANY_MU, PL
 from mpiddl_extras.rules.runs.prove import question_of
+from tests.mpiddl_extras.rules.prover.last_iterate_trials import Losses, Problem, errors
+from tests.mpiddl_extras.rules.prover.strongly_convex_checks import OPTIONS, RULES, STANDARD_ERRORS
 
 # One rule of each kind, with a step size at which it has both theorems.
 STEP_SIZES = {

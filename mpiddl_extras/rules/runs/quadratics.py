@@ -1,6 +1,4 @@
-"""Hold the theorems against the survey's rules on quadratics; a part of `make verify-theory`."""
-
-import sys
+"""Hold the theorems against the survey's rules on quadratics."""
 
 import numpy as np
 
@@ -64,20 +62,3 @@ def failures(name: str) -> list[str]:
         for comparison in comparisons(name)
         for failure in comparison.failures
     ]
-
-
-def main() -> int:
-    """Print a line for each theorem; return 1 if one is false on a quadratic."""
-    status = 0
-    for name in THEOREMS_OF:
-        for comparison in comparisons(name):
-            verdict = "holds"
-            if comparison.failures:
-                verdict = f"FAILS: {'; '.join(comparison.failures)}"
-                status = 1
-            print(f"{comparison.theorem.name} against {name} on quadratics: {verdict}")
-    return status
-
-
-if __name__ == "__main__":
-    sys.exit(main())

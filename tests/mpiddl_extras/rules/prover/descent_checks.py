@@ -1,4 +1,4 @@
-"""The step of `make verify-theory` for nonconvex and convex losses."""
+"""Checks of the prover on nonconvex and convex losses."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -11,16 +11,8 @@ import numpy as np
 from mpiddl.rules import survey
 from mpiddl_extras.rules.checker.errors import NoProofError
 from mpiddl_extras.rules.checker.levels import DescentClaim
-from mpiddl_extras.rules.commands.prove import verification
-from mpiddl_extras.rules.commands.prove.verification import (
-    OPTIONS,
-    RULES,
-    STANDARD_ERRORS,
-    WRONG_RULES,
-)
 from mpiddl_extras.rules.prover.descent.search import largest_step, least_bound
 from mpiddl_extras.rules.prover.descent.theorem import DescentQuestion, ProvedBound
-from mpiddl_extras.rules.prover.descent.trials import HardLosses, measures
 from mpiddl_extras.rules.prover.result import CONVEX
 from mpiddl_extras.rules.prover.theorem import round_down
 from mpiddl_extras.rules.runs.prove import question_of
@@ -28,6 +20,14 @@ from mpiddl_extras.rules.runtime.isolation import RuleFunction
 from mpiddl_extras.rules.runtime.recording import Worker
 from mpiddl_extras.rules.runtime.state import State
 from mpiddl_extras.rules.runtime.tracing import Rule
+from tests.mpiddl_extras.rules.prover import strongly_convex_checks
+from tests.mpiddl_extras.rules.prover.descent_trials import HardLosses, measures
+from tests.mpiddl_extras.rules.prover.strongly_convex_checks import (
+    OPTIONS,
+    RULES,
+    STANDARD_ERRORS,
+    WRONG_RULES,
+)
 
 WITHOUT_PROOF = {("ef21", CONVEX)}  # it has no virtual iterate that moves by gradient steps
 QUICK_STEP_SIZE = 0.004  # at which every rule has a bound
@@ -65,10 +65,12 @@ def _rule(name: str, losses: str, quick: bool) -> Iterator[str]:
     for tried in filter(None, (claim, largest)):
         if (excess := largest_excess(ProvedBound(question, tried), question.rule)) > 1:
             yield f"runs on a hard function reach {excess:.3g} times the bound"
-    if name == verification.STALE and largest:  # at the quick step size, delays do no harm
-        late = question_about(verification.BEYOND_LIMIT, losses).rule
+    if (
+        name == strongly_convex_checks.STALE and largest
+    ):  # at the quick step size, delays do no harm
+        late = question_about(strongly_convex_checks.BEYOND_LIMIT, losses).rule
         if largest_excess(ProvedBound(question, claim), late) <= 1:
-            yield verification.UNNOTICED_DELAYS
+            yield strongly_convex_checks.UNNOTICED_DELAYS
 
     for change, other_question, other_claim in tamperings(question, claim, losses):
         if other_question.accepts(other_claim):
@@ -115,7 +117,7 @@ def tamperings(
     # The same claim, for another question.
     steeper = replace(question.assumptions, L=question.assumptions.L * 2)
     yield "a larger L", DescentQuestion(question.rule, question.n, steeper), claim
-    yield "another rule", question_about(verification.uphill, losses), claim
+    yield "another rule", question_about(strongly_convex_checks.uphill, losses), claim
 
 
 def never_averages(worker: Worker, state: State, lr: float) -> None:
@@ -131,7 +133,7 @@ def leaky_feedback(worker: Worker, state: State, lr: float) -> None:
 
 def _wrong_rules(losses: str) -> Iterator[str]:
     """Yield the rules that get a bound which vanishes, although some function defeats them."""
-    functions = *verification.DEFEATED, never_averages, leaky_feedback
+    functions = *strongly_convex_checks.DEFEATED, never_averages, leaky_feedback
     wrong: dict[str, RuleFunction] = {function.__name__: function for function in functions}
     wrong["undamped momentum"] = partial(survey.momentum, beta=1)
 

@@ -1,4 +1,4 @@
-"""The step of `make verify-theory` for strongly convex losses: each of RULES, and WRONG_RULES."""
+"""Checks of the prover on strongly convex losses: each of RULES, and WRONG_RULES."""
 
 from collections.abc import Iterator
 from dataclasses import replace

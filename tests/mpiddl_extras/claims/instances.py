@@ -1,4 +1,4 @@
-"""Each lower bound beside the exact error on its instance; a part of `make verify-theory`.
+"""Each lower bound beside the exact error on its instance.
 
 The error is f - f* at the workers' mean model. Of its last value and the mean that claims are
 about, the smaller counts, at the best of many constant step sizes. Here L = D = 1.
