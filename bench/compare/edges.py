@@ -97,8 +97,8 @@ def _non_finite(special: float, compressor: Compressor) -> str:
 
 def _rejected_values(compressor: Compressor) -> str:
     """Return the `PARAMETER_VALUES` that are rejected as the positional parameter, if any."""
-    if all(field.kw_only or not field.init for field in fields(compressor)):  # type: "
-        return "ignore[arg-type"
+    if all(field.kw_only or not field.init for field in fields(compressor)):  # type: ignore[arg-type]
+        return ""
 
     def accepted(number: float) -> bool:
         try:
