@@ -12,12 +12,12 @@ from typing import Any
 
 import numpy as np
 
+from bench.compare.compressors.builtin import builtin_names
 from bench.compare.compressors.guarantees import round_trip
 from bench.harness.root import communicator
 from bench.options import Options
 from mpiddl.compression import Compressor, compressors
 from mpiddl.errors import ConfigurationError
-from mpiddl_extras.measuring.speed.compressors import builtin_names
 
 LENGTH = 8
 DRAWS = 50  # round trips per input

@@ -1,5 +1,6 @@
 """The `compressors` command: train on all ranks, then measure and report on rank 0."""
 
+from bench.compare.compressors.builtin import typical_specs
 from bench.compare.compressors.options import CompressorsOptions
 from bench.compare.compressors.runs import CompressorSweep
 from bench.harness.header import print_header
@@ -8,7 +9,6 @@ from bench.harness.root import communicator, from_root, require_folder
 from bench.harness.runner import JobRunner
 from bench.output.console import Progress
 from bench.output.ownership import PANELS, json_keys
-from mpiddl_extras.measuring.speed.compressors import typical_specs
 
 STEPS = 64
 SEEDS = 3

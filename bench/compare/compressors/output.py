@@ -16,6 +16,7 @@ from rich.text import Text
 from bench.compare.compressors import guarantees
 from bench.compare.compressors.costs import ALLGATHER, RANKS, AveragingCost, measure_average
 from bench.compare.compressors.runs import IDENTITY, WORKERS, TrainingCurve
+from bench.compare.compressors.timer import CompressorTimer
 from bench.harness.variants import DEFAULT_PROBLEMS
 from bench.output.files import write, write_text
 from bench.output.numbers import format_short
@@ -25,7 +26,6 @@ from bench.report.pictures import Axes, PlotLine, can_draw, panel, standalone_sv
 from mpiddl.architecture.scatter import uses_scatter
 from mpiddl.arrays import Array
 from mpiddl.compression import Compressor, compressors
-from mpiddl_extras.measuring.speed.compressors import CompressorTimer
 
 ENTRIES = 2**20
 VECTORS = 12

@@ -22,6 +22,7 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.problems import Event, Problem, problem, problems
 from mpiddl.runtime.agreement import digest, digests, sketch_of
+from mpiddl.system import extras
 from mpiddl.system.inputs.errors import source_error
 
 # Smaller than by default, so that the default sweep ends within half an hour.
@@ -193,10 +194,9 @@ def probe_point(instance: Problem) -> Array:
 
 def _seeded(seed: int) -> AbstractContextManager[None]:
     """Seed the global generators, so that every process initializes a PyTorch module alike."""
-    if sys.modules.get("torch") is None:
+    if sys.modules.get("torch") is None or not extras.are_installed():
         return nullcontext()
-    from mpiddl_extras.pytorch.problem.seeding import seeded
-
+    seeded: Callable[[int], AbstractContextManager[None]] = extras.load("bench sweep with PyTorch")
     return seeded(seed)
 
 

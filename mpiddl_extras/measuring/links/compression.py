@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from bench.compare.compressors.costs import ALLGATHER, AveragingCost
+from bench.compare.compressors.timer import CompressorTimer
 from bench.harness.network import measure_machine
 from bench.harness.root import from_root
 from mpiddl.compression import compressors
 from mpiddl_extras.measuring.links.hosts import Placement
 from mpiddl_extras.measuring.speed.bucket import BucketExchange
-from mpiddl_extras.measuring.speed.compressors import CompressorTimer
 from mpiddl_extras.measuring.speed.measure import Measurement, summarize, time_in_turn
 
 if TYPE_CHECKING:

@@ -1,18 +1,15 @@
-"""Time compressors relative to a memory copy of the vector, on one thread in float32.
+"""Hold the time of each compressor, in memory copies of the vector, to its limit."""
 
-Input vectors rotate so that neither the copy nor the compressor finds its input in the cache.
-Times are thread CPU times, which exclude time taken by other processes.
-"""
-
-import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
 import numpy as np
 
+from bench.compare.compressors.builtin import typical_specs
+from bench.compare.compressors.timer import AFTER_WARM_UP, CompressorTimer
 from mpiddl.arrays import blocks_with_scratch
-from mpiddl.compression import MessageKey, compressors
+from mpiddl.compression import compressors
 from mpiddl.compression.coding import write_signs
 from mpiddl.compression.direct import open_compressor
 from mpiddl_extras.measuring.speed.measure import Measurement, summarize
@@ -22,7 +19,6 @@ VECTORS = 12
 REPETITIONS = 11
 LONG_ENTRIES = 25 * 2**20  # of a vector far larger than the cache
 LONG_REPETITIONS = 3
-AFTER_WARM_UP = MessageKey(0, 0, 0, sequence=10**6)  # of any compressor
 Limits = dict[str, tuple[float | None, float | None]]  # encode, decode; in memory copies
 LIMITS: Limits = {
     "sign": (None, 1.2),
@@ -34,82 +30,8 @@ LIMITS: Limits = {
 LONG_LIMITS = LIMITS | {"qsgd:127": (11, None), "qsgd:127,dither=recycled": (2.5, None)}
 UNIT = "x memory copy"
 PACK_LIMIT = 1.2  # for packing the sign bits alone
-TIME_BUDGET = 0.2  # seconds: slow compressors get fewer repetitions
 LOW_RANK = "powersgd:4"  # timed on one rank: both projections and the reconstruction
 LONG_LOW_RANK_LIMIT = 5  # two reads and a write of a long vector take almost 3 copies
-TYPICAL = {  # settings for compressors whose defaults do not compress
-    "after": "after:10*sign",
-    "clip": "clip*terngrad",
-    "each": "each*sign",
-    "threshold": "threshold:2.6",  # keeps 1% of standard normal entries
-}
-
-
-def builtin_names() -> list[str]:
-    """Return the names of the built-in compressors, excluding examples."""
-    return [name for name in compressors if compressors.package in compressors[name].__module__]
-
-
-def typical_specs() -> list[str]:
-    """Return a typical specification of each built-in compressor."""
-    return [TYPICAL.get(name, name) for name in builtin_names()]
-
-
-class CompressorTimer:
-    """Times work on `vectors` Gaussian vectors of `entries`, each with an output buffer."""
-
-    def __init__(self, entries: int, vectors: int) -> None:
-        rng = np.random.default_rng(0)
-        self.vectors = np.empty((vectors, entries), np.float32)
-        for vector in self.vectors:
-            rng.standard_normal(out=vector, dtype=np.float32)
-        self.outputs = np.zeros_like(self.vectors)
-
-    def time_in_copies(self, repetitions: int, *work: Callable[[Any, Any], object]) -> Any:
-        """Return the time of each `work` relative to a memory copy, (repetitions, len(work))."""
-        timings = np.empty((repetitions + 1, len(work) + 1))
-        index = 0
-        for row in timings:
-            for column, task in enumerate((_copy, *work)):
-                index = (index + 1) % len(self.vectors)
-                began = time.thread_time()
-                task(self.vectors[index], self.outputs[index])
-                row[column] = time.thread_time() - began
-        return timings[1:, 1:] / timings[1:, :1]  # drop the warm-up
-
-    def copy_seconds(self, repetitions: int) -> float:
-        """Return the median time of a copy."""
-        timings = []
-        for index in range(repetitions):
-            vector = self.vectors[index % len(self.vectors)]
-            out = self.outputs[index % len(self.outputs)]
-            began = time.thread_time()
-            _copy(vector, out)
-            timings.append(time.thread_time() - began)
-        return float(np.median(timings))
-
-    def time_compressor(self, text: str, repetitions: int) -> Any:
-        """Time the compressor `text` in memory copies: (<= repetitions, 2), encode and decode."""
-        compressor = compressors.parse(text)
-        first = self.vectors[0]
-        payload = np.empty(compressor.wire_format(first.size, first.dtype).nbytes, np.uint8)
-
-        # A first message shows how many repetitions fit the budget, and is the one to decode.
-        began = time.thread_time()
-        used = compressor.encode(first, payload, AFTER_WARM_UP)
-        elapsed = time.thread_time() - began
-        message = payload[:used].copy()
-        repetitions = min(repetitions, max(2, int(TIME_BUDGET / elapsed)))
-
-        return self.time_in_copies(
-            repetitions,
-            lambda v, out: compressor.encode(v, payload, AFTER_WARM_UP),
-            lambda v, out: compressor.decode(message, out, AFTER_WARM_UP),
-        )
-
-
-def _copy(v: Any, out: Any) -> None:
-    out[...] = v
 
 
 def _local_averager(text: str, like: Any) -> Callable[[Any, Any], object]:

@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 
 from bench.compare.compressors import output as rows_of
+from bench.compare.compressors.builtin import typical_specs
 from bench.compare.compressors.costs import RANKS, AveragingCost, measure_average
 from bench.compare.compressors.guarantees import (
     ENTRIES,
@@ -28,7 +29,6 @@ from bench.harness.runner import simulate_job
 from bench.harness.variants import DEFAULT_PROBLEMS
 from mpiddl.compression import compressors
 from mpiddl.compression.qsgd import QSGD
-from mpiddl_extras.measuring.speed.compressors import typical_specs
 from theory.communication import cost as costs
 
 TEXTS = ["identity", "sign", "qsgd:1"]

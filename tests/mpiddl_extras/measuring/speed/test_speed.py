@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+from bench.compare.compressors import timer
 from mpiddl_extras.measuring.speed import auto, compressors
 from mpiddl_extras.measuring.speed.collectives import MPI_ALLREDUCE
 from mpiddl_extras.measuring.speed.measure import Measurement, summarize
@@ -73,7 +74,7 @@ def test_every_compressor_is_measured_and_some_have_limits(monkeypatch):
 
 def test_times_are_relative_to_a_memory_copy(monkeypatch):
     clock = FakeTime()
-    monkeypatch.setattr(compressors, "time", clock)
-    monkeypatch.setattr(compressors, "_copy", lambda *_: clock.sleep(3.0))
-    ratios = compressors.CompressorTimer(8, 12).time_in_copies(15, lambda *_: clock.sleep(6.0))
+    monkeypatch.setattr(timer, "time", clock)
+    monkeypatch.setattr(timer, "_copy", lambda *_: clock.sleep(3.0))
+    ratios = timer.CompressorTimer(8, 12).time_in_copies(15, lambda *_: clock.sleep(6.0))
     assert np.array_equal(ratios, np.full((15, 1), 2.0))
