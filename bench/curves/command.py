@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import cache, partial
 from itertools import groupby, islice, pairwise
 from typing import TYPE_CHECKING, NamedTuple
@@ -23,9 +24,13 @@ from bench.harness.runner import JobRunner
 from bench.harness.sources import shared_sources
 from bench.harness.sweep import round_up
 from bench.harness.variants import (
+    DEFAULT_PROBLEMS,
+    FULL_STEPS,
     VariantSpec,
+    full_specs,
     group_notices,
     resolve_auto_density,
+    step_size_grid,
 )
 from bench.inputs.dataset import Dataset
 from bench.inputs.memory import Host
@@ -63,10 +68,29 @@ class _TrainedRow(NamedTuple):
     under_mpi: Execution
 
 
+def _default_specs(options: RunOptions, problem: str, linear: bool) -> tuple[VariantSpec, ...]:
+    """Return a table's variants if --variant names none."""
+    if options.full:
+        return full_specs(problem, options.quick)
+    return tables.default_specs(linear, options.quick)
+
+
+def _default_steps(options: RunOptions, linear: bool) -> int:
+    if options.full:
+        return FULL_STEPS[options.quick]
+    return tables.default_steps(linear, options.quick)
+
+
+def _sharding(options: RunOptions) -> str:
+    """Return how the data are divided, in the problems that have this option."""
+    return options.sharding or ("replicated" if options.full else tables.DEFAULT_SHARDING)
+
+
 def read_sources(options: RunOptions, hosts: Sequence[Host] = ()) -> list[str | Dataset]:
     """Return the problems of the run, if it fits into the memory of the `hosts`; rank 0."""
-    specs = options.variant_specs or tables.default_specs(linear=True, quick=options.quick)
-    return read_problems(options, hosts, len(specs), has_laws="laws" in options.run_parts)
+    specs = options.variant_specs or _default_specs(options, DEFAULT_PROBLEMS[0], linear=True)
+    sharded = replace(options, sharding=_sharding(options))
+    return read_problems(sharded, hosts, len(specs), has_laws="laws" in options.run_parts)
 
 
 def _step_size(table: ProblemTable, specs: Sequence[VariantSpec]) -> float:
@@ -100,7 +124,7 @@ def select_rows(
         if not isinstance(source, str):
             notices += (source.description, *source.notices)
         choose = partial(tables.problem_options, source, comm.size, options.sharding)
-        settings = from_root(comm, choose)
+        settings = from_root(comm, partial(choose, default=_sharding(options)))
         table = ProblemTable(
             source=source,
             options=settings,
@@ -119,7 +143,7 @@ def select_rows(
         resolve = partial(resolve_auto_density, options.variant_specs, problem, seconds)
         requested = from_root(comm, partial(resolve, table.network))
         specs = []
-        for spec in requested or tables.default_specs(table.is_linear, options.quick):
+        for spec in requested or _default_specs(options, table.name, table.is_linear):
             try:
                 if not requested:
                     tables.require_suitable_default(table, spec)
@@ -131,11 +155,13 @@ def select_rows(
                 omitted.setdefault(str(error), []).append(spec.name)
 
         # All rows of a table share the number of steps and the step size.
-        steps = options.steps or tables.default_steps(table.is_linear, options.quick)
+        steps = options.steps or _default_steps(options, table.is_linear)
         table.steps = round_up(steps, specs)
         if steps != table.steps:
             notices.append(f"--steps {steps} is rounded up to whole rounds: {table.steps}")
         table.step_size = from_root(comm, partial(_step_size, table, specs))
+        if options.full:
+            table.grid = step_size_grid(problem, options.quick)
         rows += [(table, spec) for spec in specs]
 
     notices += group_notices(spec for _, spec in rows)

@@ -54,10 +54,14 @@ class RowJudge:
         self._own_baselines: dict[tuple[ProblemTable, str], Baseline] = {}  # by optimizer
         self._guarantees: dict[tuple[ProblemTable, VariantSpec], Guarantee | str] = {}
 
+    def _grid(self, table: ProblemTable) -> tuple[float, ...] | None:
+        """Return the step sizes that each row chooses from; None if all share the table's."""
+        return self.options.grid or table.grid
+
     def baseline(self, table: ProblemTable) -> Baseline:
         """Return what `bsp` reaches, and the table's target."""
         if table not in self.baselines:
-            bsp = baseline(table, self.options.grid)
+            bsp = baseline(table, self._grid(table))
             if self.options.target is not None:
                 bsp = bsp._replace(target=Target(self.options.target, "given"))
             self.baselines[table] = bsp
@@ -77,7 +81,7 @@ class RowJudge:
         """Return the plans of some rows."""
         plans = []
         for table, spec in rows:
-            plan, self._guarantees[table, spec] = plan_row(table, spec, self.options.grid)
+            plan, self._guarantees[table, spec] = plan_row(table, spec, self._grid(table))
             target = self.baseline(table).target
             plans.append(plan if target is None else replace(plan, target=target.value))
         return plans
@@ -85,7 +89,7 @@ class RowJudge:
     @np.errstate(all="ignore")  # a step size of the grid may diverge
     def step_size(self, table: ProblemTable, spec: VariantSpec) -> float:
         """Return the step size of a row's MPI run: its own, the table's, or the best of --grid."""
-        plan = variant_plan(table, spec, self.options.grid)
+        plan = variant_plan(table, spec, self._grid(table))
         if plan.step_size is not None:
             return plan.step_size
 
@@ -101,7 +105,8 @@ class RowJudge:
         self, table: ProblemTable, plan: VariantPlan, study: VariantStudy, under_mpi: Execution
     ) -> CheckedRow:
         """Return a planned row whose study and MPI run have ended."""
-        replayed = "bitwise_identical" in map(claims.resolve, self.options.claim_names)
+        claim_names = map(claims.resolve, self.options.claim_names)
+        replayed = self.options.full or "bitwise_identical" in claim_names
         job = table.job(plan.spec, study.step_size)
         outcome = _outcome(job, study.simulation, under_mpi, replayed)
         bsp = self.baseline_of(table, plan.spec)

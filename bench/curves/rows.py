@@ -6,17 +6,18 @@ with theory. A gap is the loss above its minimum, f - f*.
 """
 
 import re
-from dataclasses import dataclass, fields, replace
+from dataclasses import asdict, dataclass, fields, replace
 from functools import cached_property
 from math import inf, nan
 from typing import Any
 
 from bench.curves.lateness import rounds_late
+from bench.curves.mpi_run import measurements
 from bench.curves.timing import mean_seconds
-from bench.curves.tuned_row import COVERAGE, TunedRow
 from bench.harness.jobs import Outcome
 from bench.harness.targets import Target, TargetCost, crossing, value_at
 from bench.output.numbers import DIVERGED_ABOVE
+from bench.output.schema import RowRecord, with_synonyms
 from bench.predictions import convergence
 from bench.predictions.checks import Check, Status, summary, verdict
 from bench.predictions.planning import Baseline
@@ -29,6 +30,7 @@ from mpiddl.variant.spelling import split
 from theory.common.statistics import Estimate, mean
 from theory.curves.guarantees import Guarantee
 
+COVERAGE = 0.95  # of the confidence interval of a row's final gap
 THEORY_CHECKS = ("prediction", "rate", "bound")  # every row has these, if only as skipped
 
 
@@ -66,7 +68,7 @@ class CheckedRow:
         guarantee = self.guarantee
 
         # The first link: the library against the reference.
-        checks = dict(self.tuned_row.checks)
+        checks = check_run(self.outcome)
         for name, failure in self._failures_in_simulator().items():
             if checks[name].status is not Status.FAILED:
                 checks[name] = replace(failure, detail=f"{failure.detail} (in the simulator)")
@@ -176,15 +178,10 @@ class CheckedRow:
 
         return cost(point, own_curve), cost(tuned_point, study.tuned_curve)
 
-    @cached_property
-    def tuned_row(self) -> TunedRow:
-        """The run's bytes, times, staleness and own checks, as in the tables of --full."""
-        spec = self.plan.spec
-        grid = self.plan.grid
-        study = self.study
-        at_grid_edge = len(grid) > 1 and study.tuned_step_size in (grid[0], grid[-1])
-        step_size = None if spec.has_optimizer else study.step_size
-        return TunedRow(spec, step_size, at_grid_edge, [self.outcome], self.target)
+    @property
+    def chosen_step_size(self) -> float | None:
+        """The step size of the MPI run, unless the variant sets its own."""
+        return None if self.plan.spec.has_optimizer else self.study.step_size
 
     @cached_property
     def record(self) -> dict[str, Any]:
@@ -195,17 +192,24 @@ class CheckedRow:
         cost, tuned_cost = self._costs()
         predicted_gap = nan if self.prediction is None else float(self.prediction[-1])
 
+        grid = self.plan.grid
+        measured = RowRecord(
+            name=self.name,
+            step_size=self.chosen_step_size,
+            at_grid_edge=len(grid) > 1 and study.tuned_step_size in (grid[0], grid[-1]),
+            gap=self.gap.value,
+            gap_low=self.gap.low,
+            gap_high=self.gap.high,
+            target=self.target.value if self.target else None,
+            seconds_to_target=cost.seconds,
+            bytes_to_target=cost.bytes,
+            **measurements(self.outcome),
+        )
         return {
-            **self.tuned_row.as_dict(),
+            **with_synonyms(asdict(measured)),
             **summary(self.checks),
-            "gap": self.gap.value,
-            "gap_low": self.gap.low,
-            "gap_high": self.gap.high,
             "runs": len(study.gaps),
-            "accuracy": float((self.outcome.mpi_curve or self.outcome.curve)["accuracy"][-1]),
             "tuned_step_size": None if self.plan.spec.has_optimizer else study.tuned_step_size,
-            "seconds_to_target": cost.seconds,
-            "bytes_to_target": cost.bytes,
             "tuned_seconds_to_target": tuned_cost.seconds,
             "tuned_bytes_to_target": tuned_cost.bytes,
             "predicted_gap": None if self.prediction is None else predicted_gap,

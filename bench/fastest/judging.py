@@ -6,7 +6,7 @@ from statistics import fmean
 
 import numpy as np
 
-from bench.curves.tuned_row import COVERAGE
+from bench.curves.rows import COVERAGE
 from bench.fastest.formulas import predicted_round_time
 from bench.fastest.runs import Result
 from bench.fastest.setting import BASELINE, Cluster, Method

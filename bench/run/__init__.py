@@ -1,1 +1,1 @@
-"""The `run` command: curves checked against theory, or with --full tuned variants and claims."""
+"""The `run` command: it asks the questions of the bench, and prints and saves the answers."""

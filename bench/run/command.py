@@ -1,7 +1,6 @@
-"""The `run` command: curves checked against theory, or with --full tuned variants and claims.
+"""The `run` command, which `mpirun -np 32 python -m mpiddl bench` starts.
 
-`_curves` is the default run, which `mpirun -np 32 python -m mpiddl.bench` starts, and `_full` is
-the other one. Every rank executes them. Only rank 0 has a console, so only it prints and saves.
+Every rank executes it. Only rank 0 has a console, so only it prints and saves.
 """
 
 from __future__ import annotations
@@ -27,19 +26,17 @@ from bench.harness import variants
 from bench.harness.device import require_device
 from bench.harness.families import MEANING_OF_HOLDS
 from bench.harness.header import peak_memory_mb, print_header
-from bench.harness.jobs import Job, Outcomes, validate_jobs
+from bench.harness.jobs import Job, validate_jobs
 from bench.harness.network import on_hosts, resolve_network
 from bench.harness.pool import rank_pool
 from bench.harness.root import communicator, exclusive_folder, from_root
 from bench.harness.runner import JobRunner
-from bench.harness.sweep import StepSizes, TableSettings, TunedTable, cached_problem, round_up
 from bench.harness.timelines import timelines
-from bench.harness.variants import DEFAULT_PROBLEMS, FULL_SEEDS, FULL_STEPS, VariantSpec
+from bench.harness.variants import DEFAULT_PROBLEMS
 from bench.options import FolderOptions
 from bench.output.console import Progress, open_console
 from bench.output.files import new_folder
 from bench.perfmodel.cluster import NamedNetwork
-from bench.perfmodel.machine import gradient_seconds
 from bench.predictions.tables import ProblemTable
 from bench.rates.command import measure_rates
 from bench.run.options import RunOptions
@@ -53,7 +50,6 @@ if TYPE_CHECKING:
     from bench.compare.cells.runs import CellSweep
     from bench.report.markup import Markup
     from bench.report.pictures import Drawing
-    from bench.run.report import Report
     from bench.run.results import RunOutput
     from mpiddl.comm.mpi import MPICommunicator
 
@@ -65,39 +61,6 @@ MEASURE_ON_HOSTS = (
 Saving = TypeVar("Saving", bound=FolderOptions)
 
 
-def _tables(
-    comm: MPICommunicator, options: RunOptions, network: NamedNetwork
-) -> tuple[list[TunedTable], list[tuple[VariantSpec, str]]]:
-    """Return the tables, and the default variants that cannot be run here; collective."""
-    tables = list[TunedTable]()
-    left_out = dict[VariantSpec, str]()
-    for name in options.problems or DEFAULT_PROBLEMS:
-        instance = cached_problem(name, comm.size, options.seed)
-        require_device(comm, options.device, instance)
-        compute = options.compute
-        if compute is None:
-            compute = from_root(comm, partial(gradient_seconds, instance))
-
-        seeds = FULL_SEEDS[options.quick]
-        settings = TableSettings(comm.size, options.seed, seeds, network.network, compute)
-        grid = options.grid or variants.step_size_grid(instance, options.quick)
-
-        # A variant that cannot run is an error if the user asked for it, and is otherwise left out.
-        resolve = partial(variants.resolve_auto_density, options.variant_specs, instance, compute)
-        requested = from_root(comm, partial(resolve, network.network))
-        candidates = requested or variants.full_specs(name, options.quick)
-        reasons = dict(TunedTable(name, candidates, 1, grid, settings).unsupported())
-        for spec, reason in reasons.items():
-            if spec in requested:
-                raise ConfigurationError(reason)
-        left_out |= reasons
-
-        specs = [spec for spec in candidates if spec not in reasons]
-        steps = round_up(options.steps or FULL_STEPS[options.quick], specs)
-        tables.append(TunedTable(name, specs, steps, grid, settings))
-    return tables, list(left_out.items())
-
-
 def _memory(comm: MPICommunicator) -> dict[str, Any]:
     """Return on rank 0 its peak memory and the largest of the other ranks; collective."""
     peaks = comm.gather(peak_memory_mb())
@@ -106,13 +69,28 @@ def _memory(comm: MPICommunicator) -> dict[str, Any]:
     return {"peak_mb": {"rank 0": peaks[0], "others": max(peaks[1:], default=0.0)}}
 
 
-def _cells(options: RunOptions, network: NamedNetwork) -> CellSweep | None:
-    """Return the synchronization x architecture sweep; None with --quick, --variant, --problem."""
+def _plan_cells(options: RunOptions, network: NamedNetwork) -> CellSweep | None:
+    """Return the validated runs of the twelve cells, if this run includes them."""
     if not options.compares_cells:
         return None
     from bench.compare.cells.runs import CellSettings, CellSweep  # only --full needs them
 
-    return CellSweep(CellSettings(network.network, seed=options.seed))
+    runs = CellSweep(CellSettings(network.network, seed=options.seed))
+    validate_jobs(runs.tuning_jobs())
+    return runs
+
+
+def _compare_cells(
+    runner: JobRunner, runs: CellSweep, network: NamedNetwork, results: RunOutput | None
+) -> None:
+    """Train, print and save the twelve cells; collective."""
+    from bench.compare.cells.command import tune_and_train
+
+    choice = tune_and_train(runner, runs, target=None)
+    if results is not None:
+        from bench.compare.cells.results import CellResults
+
+        results.add_cells(CellResults(runs, choice, runner.outcomes, network.name))
 
 
 def with_folder(comm: MPICommunicator, options: Saving, console: Any) -> Saving:
@@ -172,10 +150,10 @@ def _law_tables(
     return tables
 
 
-def _curves(
+def _run_parts(
     comm: MPICommunicator, options: RunOptions, network: NamedNetwork, budget: ClaimBudget
 ) -> int:
-    """Make the tables of the default run; return the exit code on rank 0."""
+    """Make the tables and test the claims; return the exit code on rank 0."""
     parts = options.run_parts
     trains_rows = "curves" in parts
 
@@ -183,6 +161,7 @@ def _curves(
     rows, notices = select_rows(comm, options, network) if trains_rows else ([], [])
     law_tables = _law_tables(comm, options, network, rows) if "laws" in parts else []
     speedup_setting = requested_setting(comm, options) if "fastest" in options.only else None
+    cell_runs = _plan_cells(options, network)
     claim_jobs = _claim_jobs(options, budget)
 
     opening = [MEANING_OF_HOLDS] if trains_rows else []
@@ -245,6 +224,8 @@ def _curves(
                 bounds.check_bounds(runner, options.seed, results)
 
         progress.prints_lines = True  # the tables have ended
+        if cell_runs is not None:
+            _compare_cells(runner, cell_runs, network, results)
         runner.run("claims", claim_jobs)
         progress.prints_lines = False
 
@@ -259,64 +240,6 @@ def _curves(
             return results.finish(
                 claim_verdicts, schedules, pool.map, stages=runner.seconds, **memory
             )
-
-
-def _full(
-    comm: MPICommunicator, options: RunOptions, network: NamedNetwork, budget: ClaimBudget
-) -> int:
-    """Compare variants at tuned step sizes, and the `cells` table; return rank 0's exit code.
-
-    Each table is saved when it is finished, so an interrupted run keeps it.
-    """
-    tables, left_out = _tables(comm, options, network)
-    cell_runs = _cells(options, network)
-    tuning_jobs = [job for table in tables for job in table.tuning_jobs()]
-    if cell_runs is not None:
-        tuning_jobs += cell_runs.tuning_jobs()
-    validate_jobs(tuning_jobs)
-    claim_jobs = _claim_jobs(options, budget)
-
-    console, machine = print_header(comm, options.device)
-    options = with_folder(comm, options, console)
-    choices = list[StepSizes]()
-    cells = None
-
-    def train(title: str, jobs: list[Job]) -> Outcomes:
-        return runner.run(title, [replace(job, device=options.device) for job in jobs])
-
-    def report(selected: RunOptions) -> Report:
-        from bench.run.report import FullRun, Report  # rank 0 only
-
-        done = tables[: len(choices)]
-        outcomes = runner.outcomes
-        so_far = FullRun(done, choices, left_out, budget, outcomes, runner.seconds, cells)
-        return Report(selected, so_far, network)
-
-    with Progress(console) as progress:
-        runner = JobRunner(comm, progress)
-        for table in tables:
-            trials = train(f"step sizes of {table.name}", table.tuning_jobs())
-            choices.append(from_root(comm, partial(table.choose, trials)))
-            train(table.name, table.final_jobs(choices[-1]))
-            if console is not None:
-                report(replace(options, claims=())).save(machine | {"finished": False})
-
-        if cell_runs is not None:
-            trials = train("step sizes of cells", cell_runs.tuning_jobs())
-            tuning = from_root(comm, partial(cell_runs.choose, trials, None))
-            train("cells", cell_runs.final_jobs(tuning))
-            cells = cell_runs, tuning
-        runner.run("claims", claim_jobs)
-
-        progress.stage("report", 1)
-        schedules = timelines(comm, budget.network) if options.out else []
-        machine |= _memory(comm)
-        if console is None:
-            return 0
-        final = report(options)
-        final.save(machine, schedules)
-    final.show(console)
-    return final.exit_code
 
 
 def run(options: RunOptions) -> None:
@@ -343,10 +266,7 @@ def run(options: RunOptions) -> None:
         budget = ClaimBudget(comm.size, options.seeds, options.seed, network.network, options.quick)
         # Claims and timelines keep the budget's network, in which each rank has its own link.
         network = on_hosts(network, variants.ranks_per_host(options.variant_specs))
-        if options.full:
-            code = _full(comm, options, network, budget)
-        else:
-            code = _curves(comm, options, network, budget)
+        code = _run_parts(comm, options, network, budget)
         if comm.rank == 0 and len(set(getattr(comm, "hosts", ()))) > 1:
             open_console().print(MEASURE_ON_HOSTS, markup=False, soft_wrap=True)
     if code:

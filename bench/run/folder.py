@@ -6,6 +6,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from bench.compare.cells.files import save as save_cells
 from bench.curves.plots import plots
 from bench.curves.rows import CheckedRow
 from bench.curves.saved import curve_record, replay_name, replay_record
@@ -91,7 +92,7 @@ class ResultWriter:
             write(path / "replays" / replay_name(row.plan.spec, table.name), replay, indent=None)
 
         for curve, backend in ((outcome.curve, "simulator"), (outcome.mpi_curve, "mpi")):
-            self.curves.append(curve_record(row.tuned_row, outcome, curve, backend))
+            self.curves.append(curve_record(row, curve, backend))
         series = [asdict(plot) for plot in plots(row)]
         self.plots.append({"problem": table.name, "name": row.name, "series": series})
         self.rows.append(row.record)
@@ -138,6 +139,11 @@ class ResultWriter:
         self._start()
         write(self.path / "schedules.json", [asdict(record) for record in records], indent=None)
 
+    def write_cells(self, contents: Sequence[Mapping[str, Any]]) -> None:
+        """Write the files of the twelve cells."""
+        self._start()
+        save_cells(self.path, contents, with_report=False)
+
     def _describe(self, row: CheckedRow) -> None:
         """Add the settings of the row's problem to machine.json."""
         table = row.table
@@ -154,7 +160,7 @@ class ResultWriter:
             "sharding": table.sharding,
             "model_kind": table.model_kind,
             "data_description": getattr(table.source, "description", ""),
-            "grid": run["grid"] or row.plan.default_grid,
+            "grid": run["grid"] or table.grid or row.plan.default_grid,
             "target": row.target and row.target.value,
             "target_meaning": row.target and row.target.description,
         }

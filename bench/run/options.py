@@ -122,7 +122,7 @@ class RunOptions(DataOptions, FolderOptions):
         # The simulated time to the target.
         add_network(parser)
         add("--compute", type=partial(parse_nonnegative, "seconds"), metavar="S",
-            help="mean seconds per gradient; default: 1e-3, with --full measured")  # fmt: skip
+            help="mean seconds per gradient; default: 1e-3")  # fmt: skip
         random_times = "lognormal:1e-3,sigma=1, which is random with a mean of 1 ms"
         add_stragglers(parser, None, random_times, dest="run_stragglers")
         add_target(parser, "chosen per problem")
@@ -138,12 +138,12 @@ class RunOptions(DataOptions, FolderOptions):
         add(
             "--full",
             action="store_true",
-            help="compare 52 rows at tuned step sizes on replicated data, then every "
-            "synchronization on every architecture, and run all experiments of --claims",
+            help="train and check 52 rows at tuned step sizes, by default on replicated data; then "
+            "compare every synchronization on every architecture, and run all of --claims",
         )
         add("--quick", action="store_true", help="fewer variants, gradients, step sizes and seeds")
         add("--verbose", action="store_true",
-            help="print every table in full, as with --variant or --only")  # fmt: skip
+            help="print every table in full, as with --variant, --only or --full")  # fmt: skip
         add_out(parser, "the JSON files and report.html; default: a new one under out/")
 
     @classmethod
@@ -156,7 +156,7 @@ class RunOptions(DataOptions, FolderOptions):
         values["seeds"] = values["seeds"] or (4 if values["quick"] else 8)
         values.setdefault("claims", None if values["full"] else ())
         values["save"] = True
-        values["verbose"] |= bool(values["variant_specs"])
+        values["verbose"] |= bool(values["variant_specs"] or values["full"])
         values["only"] = tuple(part for part in RUN_PARTS if part in values["only"])
         if values["only"]:
             _reject_options_of_other_parts(parser, values)
@@ -177,7 +177,7 @@ class RunOptions(DataOptions, FolderOptions):
         """
         if self.only:
             return self.only
-        if self.variant_specs:
+        if self.variant_specs or self.full:
             return ("curves",)
         return ("curves", "laws", "bounds") if self.problems else DEFAULT_PARTS
 
@@ -223,13 +223,6 @@ def _run_parts(text: str) -> tuple[str, ...]:
 def _reject_ineffective_options(parser: Parser, values: dict[str, Any]) -> None:
     """Refuse options of `run` that the other options would leave without effect."""
     files = [text for text in values["problems"] if text not in problems]
-    sharded = values["sharding"] not in (None, "replicated")
-    if values["full"] and (sharded or values["run_stragglers"]):
-        parser.error("--full has replicated data and no stragglers: leave it out to set these")
-    if values["full"] and files:
-        message = unknown_message("problem", files[0], problems)
-        parser.error(f"{message}; for a file, leave out --full")
-
     table_options = values["missing"] or values["ignored_columns"] or values["features"]
     if not files and (values["label"] is not None or values["loss"] or table_options):
         parser.error(

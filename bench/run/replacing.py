@@ -51,7 +51,7 @@ def check_run_folder(folder: Path, options: RunOptions) -> None:
     if (replays := folder / "replays").is_file() and not replays.is_symlink():
         raise ConfigurationError(f"{replays} is a file: move it, or choose another folder")
 
-    parts = {"curves"} if options.full else set(options.run_parts)
+    parts = set(options.run_parts)
     if options.claim_names:
         parts.add("claims")
     present = [part for part, name in PART_FILES.items() if has_content(folder / name)]

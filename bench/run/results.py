@@ -8,6 +8,8 @@ from typing import Any
 from rich.console import Console
 from rich.text import Text
 
+from bench.compare.cells.results import CellResults
+from bench.compare.cells.table import show as show_cells
 from bench.curves.rows import CheckedRow
 from bench.curves.small_step import small_step_notice
 from bench.harness import answers
@@ -24,8 +26,8 @@ from bench.report.pictures import Renderer
 from bench.run.folder import ResultWriter
 from bench.run.options import RunOptions
 from bench.run.short_output import ShortPrinter
-from bench.run.tables import verdicts_table
 from bench.run.terminal import Printer
+from bench.run.verdict_table import verdicts_table
 
 
 class RunOutput:
@@ -132,6 +134,12 @@ class RunOutput:
         self._save(lambda folder: folder.write_schedules(self.schedules))
         self.progress.clear()
         self.printer.schedules(records)
+
+    def add_cells(self, cells: CellResults) -> None:
+        """Save and print the twelve cells."""
+        self._save(lambda folder: folder.write_cells(cells.contents()))
+        self.progress.clear()
+        show_cells(self.printer.console, cells)
 
     def _save(self, write: Callable[[ResultWriter], None]) -> None:
         try:

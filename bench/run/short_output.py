@@ -9,8 +9,8 @@ from math import isfinite
 
 from rich.console import Console
 
+from bench.curves.mpi_run import excess_warning
 from bench.curves.rows import CheckedRow
-from bench.curves.tuned_row import excess_warning
 from bench.harness.answers import QUESTIONS
 from bench.harness.families import OWN_NAMES
 from bench.harness.targets import TargetCost
@@ -113,7 +113,7 @@ class ShortPrinter(Printer):
 
     def row(self, row: CheckedRow) -> None:
         """Print one line and, unless the row holds, its variant and all reasons."""
-        needs_attention = row.verdict != "HOLDS" or excess_warning(row.tuned_row)
+        needs_attention = row.verdict != "HOLDS" or excess_warning(row.plan.spec, row.outcome)
         if not (self._is_listed(row.table) or needs_attention):
             return
         if self._unprinted_start is not None:

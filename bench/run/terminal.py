@@ -12,8 +12,8 @@ from rich.cells import cell_len
 from rich.console import Console
 from rich.text import Text
 
+from bench.curves.mpi_run import excess_warning
 from bench.curves.rows import CheckedRow
-from bench.curves.tuned_row import excess_warning
 from bench.harness.answers import QUESTIONS
 from bench.harness.families import DESCRIPTIONS, family_of, method_title
 from bench.harness.targets import MIN_LEAD, Target
@@ -276,7 +276,7 @@ class Printer:
         """Print why a row does not hold, and any warning."""
         if row.verdict != "HOLDS":
             self.text(f"  {reasons(row.checks)}")
-        if warning := excess_warning(row.tuned_row):
+        if warning := excess_warning(row.plan.spec, row.outcome):
             self.text(f"  warning: {warning}")
 
     def _variant_and_theorem(self, row: CheckedRow) -> None:

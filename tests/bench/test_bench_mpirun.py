@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import mpiddl
+from bench.inputs.memory import CHECKER_BYTES, MARGIN, RANK_BYTES
 from tests.launcher import launch, launch_commands, mpirun
 from tests.sampling import sweep
 
@@ -24,7 +25,7 @@ SMALL = (
 )
 FREE = "ssp:1 / allreduce / ef+topk:free / whole"
 TUNED = ("--full", "--claims", "none")  # planning the claims takes seconds on every rank
-MOST_MB = 100  # peak memory of ranks other than 0
+MOST_MB = MARGIN * (RANK_BYTES + CHECKER_BYTES) / 1e6  # of a rank that checks rows
 
 
 USAGE = [
@@ -140,8 +141,8 @@ def test_rank_0_reads_the_network_file(tmp_path):
     few = ("--problem", "iso", "--variant", "bsp", "--steps", "4", "--claims", "none")
     job = launch(2, [*BENCH, "--full", *few, "--network", str(path), "--out", str(tmp_path)], 100)
     assert job.code == 0, job.all
-    assert load(tmp_path, "machine")["run"]["network"]["name"] == "net"
-    assert "0.001 s per message" in job.out
+    network = load(tmp_path, "machine")["run"]["network"]
+    assert (network["name"], network["alpha"]) == ("net", 1e-3)
     path.write_text("alpha = 1")
     job = launch(2, [*BENCH, "--full", *few, "--network", str(path)], 100)
     assert job.code == 2, job.all

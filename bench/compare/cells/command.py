@@ -1,7 +1,7 @@
 """The `cells` command: compare each cell (synchronization x architecture) in simulated time."""
 
 from bench.compare.cells.options import CellsOptions
-from bench.compare.cells.runs import CellSettings, CellSweep
+from bench.compare.cells.runs import CellSettings, CellSweep, CellTuning
 from bench.harness.header import print_header
 from bench.harness.jobs import validate_jobs
 from bench.harness.network import resolve_network
@@ -28,9 +28,7 @@ def cells(options: CellsOptions) -> None:
         console, _ = print_header(comm)
         with Progress(console) as progress:
             runner = JobRunner(comm, progress)
-            outcomes = runner.run("step sizes of cells", runs.tuning_jobs())
-            choice = from_root(comm, lambda: runs.choose(outcomes, options.target))
-            outcomes = runner.run("cells", runs.final_jobs(choice))
+            choice = tune_and_train(runner, runs, options.target)
 
         if console is None:
             return
@@ -38,11 +36,19 @@ def cells(options: CellsOptions) -> None:
         from bench.compare.cells.results import CellResults
         from bench.compare.cells.table import show
 
-        results = CellResults(runs, choice, outcomes, network.name)
+        results = CellResults(runs, choice, runner.outcomes, network.name)
         show(console, results)
         if options.out is not None:
             names = ", ".join(save(options.out, results.contents()))
             console.print(f"\nwritten to {options.out}: {names}", markup=False)
+
+
+def tune_and_train(runner: JobRunner, runs: CellSweep, target: float | None) -> CellTuning:
+    """Choose the step sizes, and add the final runs to the runner's outcomes; collective."""
+    outcomes = runner.run("step sizes of cells", runs.tuning_jobs())
+    choice = from_root(runner.comm, lambda: runs.choose(outcomes, target))
+    runner.run("cells", runs.final_jobs(choice))
+    return choice
 
 
 def _setting(options: CellsOptions, network: Network) -> CellSettings:

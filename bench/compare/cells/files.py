@@ -12,7 +12,7 @@ from bench.report.cells import panels
 from bench.report.pictures import can_draw, standalone_svg
 
 
-def save(folder: Path, objects: Sequence[Mapping[str, Any]]) -> list[str]:
+def save(folder: Path, objects: Sequence[Mapping[str, Any]], with_report: bool = True) -> list[str]:
     """Write the records to cells.json and plot them; return the file names."""
     write(folder / "cells.json", list(objects))
     names = ["cells.json"]
@@ -20,7 +20,7 @@ def save(folder: Path, objects: Sequence[Mapping[str, Any]]) -> list[str]:
         records = [build(CellRecord, record, "cells.json") for record in objects]
         write_text(folder / "cells.svg", plot_svg(records))
         names.append("cells.svg")
-    if (folder / "machine.json").exists() and is_result(folder / NAME, RUN_REPORT):
+    if with_report and (folder / "machine.json").exists() and is_result(folder / NAME, RUN_REPORT):
         write_report(folder)
         names.append(NAME)
     return names

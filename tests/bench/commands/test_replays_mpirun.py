@@ -79,7 +79,9 @@ def test_bench_marks_and_records_timing_dependent_runs(tmp_path):
     named = ["--variant", "asp", "--variant", "bsp", "--variant", "ssp-3", "--out", str(tmp_path)]
     job = launch(4, [*BENCH, "--full", *options, *named], 60)
     assert job.code == 0, job.all
-    assert "these runs are timing-dependent" in job.out, job.all
+    rows = json.loads((tmp_path / "table.json").read_text("utf-8"))
+    assert [row["repeatable"] for row in rows] == [False, True, False]
+    assert [row["staleness"] is None for row in rows] == [False, True, False]
     recorded = sorted(path.name for path in (tmp_path / "replays").iterdir())
     assert recorded == ["asp--breast_cancer.json", "ssp-3--breast_cancer.json"]
     again = run_serial("replay", str(tmp_path))

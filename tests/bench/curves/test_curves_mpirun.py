@@ -196,10 +196,10 @@ def test_an_interrupted_run_keeps_its_rows_in_a_new_folder(tmp_path, stop):
 
 
 @pytest.mark.slow
-def test_an_interrupted_full_run_keeps_its_finished_tables(tmp_path):
+def test_an_interrupted_full_run_keeps_its_finished_rows(tmp_path):
     problems = (*CANCER, "--problem", "hamlet_lstm", "--problem", "hamlet_decoder")
     with started(tmp_path, "--full", *problems, "--variant", "bsp", "--steps", "64") as job:
-        assert any("step sizes of hamlet_lstm" in line for line in job.stdout)
+        assert any("HOLDS:" in line for line in job.stdout)
         job.send_signal(signal.SIGINT)
         job.communicate(timeout=HANG)
     (folder,) = (tmp_path / "out").iterdir()

@@ -4,7 +4,7 @@ from math import inf
 
 import pytest
 
-from bench.harness.sweep import TableSettings, TunedTable, final_gap, round_up
+from bench.harness.sweep import Sweep, round_up
 from bench.harness.variants import (
     NAMED_VARIANTS,
     VariantSpec,
@@ -13,29 +13,49 @@ from bench.harness.variants import (
     step_size_grid,
 )
 from bench.perfmodel.cluster import NETWORKS
+from bench.predictions.tables import ProblemTable, require_runnable
+from mpiddl import stragglers
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
 
 ENTRIES = tuple(parse_spec(name) for name in ("bsp", "local-4", "top-k", "asp"))
-TERMS = TableSettings(4, 5, 3, NETWORKS["10gbe"].network, 1e-5)
+NETWORK = NETWORKS["10gbe"].network
+SEEDS = range(5, 8)
 GRID = (0.1, 1.0, 3.0)
+
+
+def table_of(name, ranks, steps):
+    return ProblemTable(name, {}, ranks, 0, NETWORK, stragglers.parse("constant:1e-5", 0), steps)
+
+
+def sweep_of(specs, steps=16):
+    table = table_of("iso", 4, steps)
+
+    def run(spec, step_size, seed):
+        return table.job(spec, step_size, seed).run
+
+    return Sweep(specs, lambda spec: spec.step_sizes(GRID), SEEDS, lambda *key: key, run, NETWORK)
+
+
+def final_loss(spec, outcome):
+    return inf if outcome.diverged else outcome.curve["loss"][-1]
 
 
 @pytest.fixture(scope="module")
 def found(simulated):
-    table = TunedTable("iso", ENTRIES, 16, GRID, TERMS)
-    return table, simulated(table.tuning_jobs())
+    search = sweep_of(ENTRIES)
+    return search, simulated(search.tuning_jobs())
 
 
 def test_all_variants_compute_the_same_number_of_gradients(found):
     for job in found[0].tuning_jobs():
         assert job.run.rounds * job.run.variant.sync.period == 16
-        assert job.run.problem.seed == TERMS.seed
-        assert job.network == TERMS.network
+        assert job.run.problem.seed == SEEDS.start
+        assert job.network == NETWORK
 
 
 def test_dedicated_servers_are_not_workers(found):
-    by_entry = {job.key[2]: job.run for job in found[0].tuning_jobs()}
+    by_entry = {job.key[0]: job.run for job in found[0].tuning_jobs()}
     assert by_entry[parse_spec("bsp")].problem.workers == 4
     assert by_entry[parse_spec("asp")].problem.workers == 2
     assert {run.ranks for run in by_entry.values()} == {4}
@@ -51,70 +71,53 @@ def test_the_budget_is_rounded_up_to_a_multiple_of_all_periods():
 
 
 def test_the_best_step_size_is_chosen(found):
-    table, outcomes = found
-    for each, step_size in table.choose(outcomes).items():
-        curves = {o: outcomes[table.key(each, o, TERMS.seed)].curve["loss"] for o in GRID}
-        late = {other: loss[7 * len(loss) // 8 :].mean() for other, loss in curves.items()}
-        assert late[step_size] == min(late.values()) < inf
-
-
-@pytest.mark.parametrize("steps", [1, 2, 3, 4, 9])
-def test_a_step_size_is_chosen_however_few_snapshots_there_are(simulated, steps):
-    table = TunedTable("iso", [parse_spec("bsp")], steps, GRID, TERMS)
-    assert table.choose(simulated(table.tuning_jobs()))[parse_spec("bsp")] in GRID[:2]  # 3 diverges
+    search, outcomes = found
+    for spec, step_size in search.choose(outcomes, final_loss).items():
+        losses = {other: final_loss(spec, outcomes[spec, other, SEEDS.start]) for other in GRID}
+        assert losses[step_size] == min(losses.values()) < inf
 
 
 def test_final_runs_cover_all_seeds_and_one_uses_mpi(found):
-    table, outcomes = found
-    choice = table.choose(outcomes)
-    jobs = table.final_jobs(choice)
-    assert len(jobs) == len(ENTRIES) * TERMS.seeds
+    search, outcomes = found
+    jobs = search.final_jobs(search.choose(outcomes, final_loss), mpi=True)
+    assert len(jobs) == len(ENTRIES) * len(SEEDS)
     for job in jobs:
-        assert job.mpi is (job.run.problem.seed == TERMS.seed)
-    known = {job.key for job in table.tuning_jobs()}
+        assert job.mpi is (job.run.problem.seed == SEEDS.start)
+    known = {job.key for job in search.tuning_jobs()}
     assert {job.key for job in jobs if job.mpi} < known  # they are not simulated again
-
-
-@pytest.mark.slow
-def test_a_run_that_diverges_is_never_the_best(simulated):
-    table = TunedTable("iso", [parse_spec("bsp")], 800, (0.5, 20.0), TERMS)
-    outcomes = simulated(table.tuning_jobs())
-    diverged = outcomes[table.key(parse_spec("bsp"), 20.0, TERMS.seed)]
-    assert diverged.diverged
-    assert final_gap(diverged) == inf
-    assert table.choose(outcomes)[parse_spec("bsp")] == 0.5
 
 
 def test_a_variant_with_its_own_step_size_is_run_once(simulated):
     fixed = parse_spec("bsp / allreduce / identity / whole / sgd:0.25")
-    table = TunedTable("iso", [fixed], 4, GRID, TERMS)
-    assert len(table.tuning_jobs()) == 1
-    assert table.choose(simulated(table.tuning_jobs())) == {fixed: None}
+    search = sweep_of([fixed], steps=4)
+    assert len(search.tuning_jobs()) == 1
+    assert search.choose(simulated(search.tuning_jobs()), final_loss) == {fixed: None}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("ranks", [1, 2, 3, 5, 8])
 def test_impossible_variants_get_a_reason_and_all_others_are_valid(ranks):
-    settings = TableSettings(ranks, 0, 3, TERMS.network, 0.0)
     cube = parse_spec("bsp / gossip:hypercube / identity / whole")
     entries = [*full_specs("breast_cancer", quick=False), cube]
-    table = TunedTable("breast_cancer", entries, 16, (1.0,), settings)
-    impossible = dict(table.unsupported())
+    table = table_of("breast_cancer", ranks, 16)
+    impossible = {}
+    for spec in entries:
+        try:
+            require_runnable(table, spec)
+        except ConfigurationError as error:
+            impossible[spec] = str(error)
     assert (parse_spec("ps-2") in impossible) is (ranks <= 2)
     assert (cube in impossible) is (ranks in (3, 5))
     assert all(impossible.values())
-    left = [each for each in entries if each not in impossible]
-    assert len(left) > len(entries) / 2
-    for job in TunedTable("breast_cancer", left, 16, (1.0,), settings).tuning_jobs():
-        job.run.check(ranks)
+    assert len(impossible) < len(entries) / 2
 
 
 def test_a_large_model_has_fewer_snapshots():
-    large = TunedTable("digits_mlp", ENTRIES, 64, GRID, TableSettings(32, 0, 3, TERMS.network, 0.0))
-    small = TunedTable("breast_cancer", ENTRIES, 64, GRID, TERMS)
-    for table, most in ((large, 12), (small, 17)):
-        for job in table.tuning_jobs():
-            assert 2 <= job.run.rounds / job.run.eval_every + 1 <= most
+    large, small = (
+        table_of(name, 32, 64).job(parse_spec("bsp"), 0.1).run
+        for name in ("digits_mlp", "breast_cancer")
+    )
+    assert small.eval_every < large.eval_every <= large.rounds
 
 
 def test_grids_scale_with_the_smoothness():

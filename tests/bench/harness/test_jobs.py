@@ -9,9 +9,10 @@ import pytest
 
 from bench.harness.jobs import Job, Outcome, first_difference
 from bench.harness.runner import assign_to_ranks, estimated_cost, simulate_job
-from bench.harness.sweep import TableSettings, TunedTable
 from bench.harness.variants import NAMED_VARIANTS, full_specs
 from bench.perfmodel.cluster import NETWORKS
+from bench.predictions.tables import ProblemTable
+from mpiddl import stragglers
 from mpiddl.event_log import replay_order_of
 from mpiddl.problems import problem
 from mpiddl.runtime.record import COLUMNS, Curve
@@ -111,14 +112,8 @@ def test_a_timing_dependent_run_is_compared_with_its_replay():
 
 
 def test_jobs_are_assigned_once_and_balanced_over_ranks():
-    table = TunedTable(
-        "breast_cancer",
-        full_specs("breast_cancer", False),
-        64,
-        (0.3, 1.0),
-        TableSettings(8, 0, 3, NETWORK, 0.0),
-    )
-    jobs = table.tuning_jobs()
+    table = ProblemTable("breast_cancer", {}, 8, 0, NETWORK, stragglers.parse("constant:0", 0), 64)
+    jobs = [table.job(spec, 0.3) for spec in full_specs("breast_cancer", False)]
     for ranks in (1, 3, 8, 100):
         assignments = assign_to_ranks(jobs, ranks)
         assert sorted(index for assigned in assignments for index in assigned) == list(

@@ -6,13 +6,13 @@ import numpy as np
 import pytest
 
 from bench.harness.jobs import Job, Outcome
-from bench.harness.targets import common_target, cost_to_target
+from bench.harness.targets import Target, cost_to_target
 from bench.harness.variants import parse_spec
 from mpiddl.problems import problem
 from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
 
-BSP, OTHER = parse_spec("bsp"), parse_spec("sign")
+BSP = parse_spec("bsp")
 
 
 def outcome(losses, seconds=1.0, nbytes=10.0, name="iso") -> Outcome:
@@ -27,32 +27,14 @@ def outcome(losses, seconds=1.0, nbytes=10.0, name="iso") -> Outcome:
     return Outcome(Job("x", run), Curve(tuple(rows)), diverged, 0, 0)
 
 
-def test_the_target_is_what_bsp_reaches_after_half_of_its_rounds():
-    runs = {OTHER: [outcome([9, 1, 1, 1, 1])], BSP: [outcome([9, 8, 7, 6, 5])]}
-    target = common_target(None, runs)
-    assert target.value == 7.0
-    assert "bsp" in target.description
-    assert "round 2 of 4" in target.description
-
-
-def test_without_bsp_the_best_variant_sets_the_target():
-    worse, better = outcome([9, 8, 7]), outcome([9, 4, 3])
-    assert common_target(None, {OTHER: [worse], parse_spec("top-k"): [better]}).value == 4.0
-
-
-def test_an_explicit_target_is_used():
-    assert common_target(0.5, {BSP: [outcome([9, 1])]}).value == 0.5
-
-
-def test_where_all_runs_diverge_there_is_no_target():
+def test_without_a_target_there_is_no_cost():
     diverged = outcome([1.0, float("nan")])
-    assert common_target(None, {BSP: [diverged]}) is None
     assert cost_to_target([diverged], None) is None
 
 
 @pytest.mark.parametrize(("target", "clock"), [(9, 0), (8.75, 0.25), (7, 2), (5, 4), (4.9, None)])
 def test_the_target_is_reached_between_two_snapshots(target, clock):
-    took = cost_to_target([outcome([9, 8, 7, 6, 5])], common_target(target, {}))
+    took = cost_to_target([outcome([9, 8, 7, 6, 5])], Target(target, "given"))
     if clock is None:
         assert took is None
     else:
@@ -61,18 +43,18 @@ def test_the_target_is_reached_between_two_snapshots(target, clock):
 
 @pytest.mark.parametrize("error", [-1e-5, 1e-5])
 def test_a_curve_that_just_misses_a_snapshot_pays_no_whole_interval(error):
-    took = cost_to_target([outcome([9, 8, 7 + error, 6])], common_target(7.0, {}))
+    took = cost_to_target([outcome([9, 8, 7 + error, 6])], Target(7.0, "given"))
     assert took.seconds == pytest.approx(2, abs=1e-4)
 
 
 def test_seeds_are_judged_by_their_mean():
     both = [outcome([9, 8, 0], seconds=1.0), outcome([9, 8, 4], seconds=3.0)]
-    assert cost_to_target(both, common_target(2.0, {})).seconds == 4.0
-    assert cost_to_target(both, common_target(1.9, {})) is None
+    assert cost_to_target(both, Target(2.0, "given")).seconds == 4.0
+    assert cost_to_target(both, Target(1.9, "given")) is None
 
 
 def test_a_run_can_reach_the_target_before_it_diverges():
-    took = cost_to_target([outcome([9, 1, float("nan")])], common_target(2.0, {}))
+    took = cost_to_target([outcome([9, 1, float("nan")])], Target(2.0, "given"))
     assert took.seconds == 7 / 8
     assert not isnan(took.bytes)
 
@@ -81,6 +63,6 @@ def test_f_star_is_subtracted():
     objective = problem("breast_cancer", 2, 0)
     f_star = objective.constants.f_star
     runs = [outcome([1.0, f_star + 0.5], name="breast_cancer")]
-    seconds = cost_to_target(runs, common_target(0.51, {})).seconds
+    seconds = cost_to_target(runs, Target(0.51, "given")).seconds
     assert seconds == pytest.approx(1 - 0.01 / (0.5 - f_star))
-    assert cost_to_target(runs, common_target(0.49, {})) is None
+    assert cost_to_target(runs, Target(0.49, "given")) is None

@@ -9,7 +9,7 @@ from rich.console import Console
 from bench.harness.judge import Decision, Verdict
 from bench.output.numbers import format_short, number
 from bench.output.tables import plain_table, print_table
-from bench.run.tables import verdicts_table
+from bench.run.verdict_table import verdicts_table
 
 
 def test_numbers_are_short_and_nan_is_a_dash():

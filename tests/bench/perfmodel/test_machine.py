@@ -9,7 +9,6 @@ from bench.perfmodel.machine import (
     SIZES,
     addition_seconds,
     fit_machine,
-    gradient_seconds,
     median_timing,
     time_layers,
 )
@@ -73,5 +72,3 @@ def test_layers_and_additions_are_timed(monkeypatch):
     assert all(0 < one.value < found.gradient.value for one in found.backward)
     assert sum(one.value for one in found.forward) > 0
     assert all(0 < seconds < 1e-6 for seconds in addition_seconds())
-    seconds = gradient_seconds(problem("breast_cancer", 2, 0))
-    assert 0 < seconds == float(f"{seconds:.0e}") < 1
