@@ -105,7 +105,7 @@ def test_the_bookkeeping_is_in_the_report_and_in_the_verbose_output(output):
     counts = json.loads(Path(report.NAME).read_text("utf-8"))["summary"]["counts"]
     _, verbose = output("--verbose")
 
-    assert len(counts) > 10
+    assert {count["description"] for count in counts} > {*verify_theory._groups_of_other_checks()}
     for text in "mutants", *(count["description"] for count in counts):
         assert text in verbose
         assert text not in short
