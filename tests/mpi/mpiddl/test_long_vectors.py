@@ -42,6 +42,7 @@ EXCHANGES = [
     ("bsp / allreduce:reduce=scatter / sign", "float64"),
     ("local:2 / allreduce / ef+int8:24 / whole / sgd:0.1>adaptive:1", "float64"),
     ("bsp / ps", "float64"),
+    ("bsp / ps:servers=1", "float64"),  # there are more ranks than workers
     ("local:2 / ps", "float64"),
     ("bsp / shared", "float64"),
     ("bsp / gossip:path,gamma=0.5,order=cta", "float64"),
@@ -64,7 +65,7 @@ ENCODINGS = [  # these take the same path under `Trainer` and `run`
 OTHERS = [
     *(f"bsp / {name}:path" for name in ("d2", "dcd", "ecd", "push_sum", "tracking")),
     *("bsp / dynamic:0.1", "bsp / easgd", "ssp:1 / allreduce"),
-    *("bsp / ps:servers=1", "local:2 / ps:down=diff+int8 / ef+sign"),
+    "local:2 / ps:down=diff+int8 / ef+sign",
     *(f"bsp / allreduce / {compressor}" for compressor in COMPRESSORS),
     *(f"bsp / allreduce / {channel}+int8" for channel in channel_types),
 ]
