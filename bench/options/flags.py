@@ -29,12 +29,6 @@ def add_plugin(parser: Parser) -> None:
     parser.add_argument("--plugin", type=Path, action="append", metavar="FILE.py", help=help_text)
 
 
-def add_json(parser: Parser) -> None:
-    """Add --json."""
-    help_text = "write the measurements as JSON"
-    parser.add_argument("--json", dest="out", type=Path, metavar="FILE", help=help_text)
-
-
 def add_int(
     parser: Parser, flag: str, help_text: str, low: int, high: int | None, **kwargs: Any
 ) -> None:

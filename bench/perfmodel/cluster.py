@@ -248,8 +248,6 @@ NETWORKS = {
         ("ib100", 1.5e-6, 0.08e-9, "100 Gbit/s InfiniBand, 1.5 us latency"),
     )
 }
-# The presets that `advise` takes for a kind of interconnect; its answer names them.
-INTERCONNECTS = {"infiniband": "ib100", "nvlink": "a100-roce"}
 
 
 def is_file(text: str) -> bool:

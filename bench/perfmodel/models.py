@@ -10,13 +10,11 @@ tie the token embedding to the decoder: the decoder's time is assigned to its bi
 embedding's gradient is ready last.
 """
 
-import re
 from collections.abc import Callable, Iterable, Iterator
-from math import isqrt, prod
-from pathlib import Path
+from math import prod
 from typing import NamedTuple
 
-from bench.perfmodel.workload import ITEMSIZE, Layer, Workload, read
+from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import fold_name, unknown_message
 
@@ -213,53 +211,8 @@ MODELS = {
 }
 
 
-def is_file(text: str) -> bool:
-    """Return whether `text` is a path: it contains a dot or a slash."""
-    return "." in text or "/" in text
-
-
-PARAMETER_COUNT = re.compile(r"((?:\d+\.?\d*|\.\d+)(?:e\+?\d+)?)([kmbgt]?|bn|[kmgt]i?b)")
-MULTIPLES = {"": 1.0, "k": 1e3, "m": 1e6, "b": 1e9, "bn": 1e9, "g": 1e9, "t": 1e12}
-MATRICES = 100  # of a model given by its size: about those of a transformer with 24 blocks
-
-
-def parameter_count(text: str) -> int | None:
-    """Return the number that `text` spells, such as 350M, 1.5B or 7e9; None for other text."""
-    from bench.inputs.layers import MAX_PARAMETERS  # needed on one rank only
-
-    match = PARAMETER_COUNT.fullmatch(re.sub(r"[\s_]|,(?=\d{3}\b)", "", text.lower()))
-    if match is None or (is_file(text) and Path(text).is_file()):
-        return None
-
-    number, unit = match.groups()
-    if unit not in MULTIPLES:
-        prefix = unit[0].upper().replace("G", "B")
-        raise ConfigurationError(
-            f"--model {text!r} may count parameters or bytes: write {number}{prefix} for "
-            f"parameters, or {float(number) / ITEMSIZE:g}{prefix} for that many bytes of float32"
-        )
-    count = float(number) * MULTIPLES[unit]
-    if not MATRICES <= count <= MAX_PARAMETERS:
-        raise ConfigurationError(
-            f"--model {text!r} is not between {MATRICES} and {MAX_PARAMETERS:.0e} parameters: "
-            "write a number such as 350M or 7B"
-        )
-    return round(count)
-
-
-def square_layers(parameters: int) -> tuple[Layer, ...]:
-    """Return `MATRICES` nearly square matrices of equal cost per entry, and a bias for the rest."""
-    side = isqrt(parameters // MATRICES)
-    rows, rest = divmod(parameters, side)
-    shapes = (((rows + index) // MATRICES, side) for index in range(MATRICES))
-    matrices = (Layer(f"layer{index}", shape, prod(shape)) for index, shape in enumerate(shapes))
-    return (*matrices, bias_layer("bias", rest)) if rest else tuple(matrices)
-
-
 def workload(text: str) -> Workload:
-    """Return the built-in workload named `text`, or read one from the file `text`."""
-    if is_file(text):
-        return read(Path(text))
+    """Return the built-in workload named `text`."""
     text = next((name for name in MODELS if fold_name(name) == fold_name(text)), text)
     if text not in MODELS:
         hint = (

@@ -1,7 +1,4 @@
-"""A worker's workload: the layers, their sizes, and when each gradient is ready.
-
-A custom workload is a CSV or JSON list of layers, as described in docs/reference/files.md.
-"""
+"""A worker's workload: the layers, their sizes, and when each gradient is ready."""
 
 from __future__ import annotations
 
@@ -9,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from math import isfinite, prod
-from pathlib import Path
 
 import numpy as np
 
@@ -20,7 +16,6 @@ from mpiddl.layout import Layout
 ITEMSIZE = 4  # bytes per parameter
 FORWARD_FRACTION = 1 / 3  # of an iteration: the backward pass costs twice the forward pass
 GIVEN = "as given"
-GUESSED = "a guess from the shapes alone"
 
 
 @dataclass(frozen=True)
@@ -115,36 +110,3 @@ class Workload:
     def ready_times(self) -> Array:
         """Seconds from the start of the backward pass until the gradient of each layer is ready."""
         return np.asarray(np.cumsum(self.backward[::-1])[::-1])
-
-
-DEFAULT_BATCH = 32
-FLOP_RATE = 6.2e12  # FLOP/s of a V100 training ResNet-50
-
-
-def read(path: Path) -> Workload:
-    """Read a workload from the JSON or CSV file `path`."""
-    from bench.inputs import layers as files  # needed on one rank only
-
-    parsed = files.read(path)
-    layers = tuple(
-        Layer(name, shape, work, 0.0 if parsed.has_times else work)
-        for name, shape, work in parsed.layers
-    )
-
-    # Without times, the work is in FLOPs of one sample's forward pass: a third of its iteration.
-    batch = parsed.batch or DEFAULT_BATCH
-    work = sum(layer.work for layer in layers)
-    estimate = work if parsed.has_times else 3 * batch * work / FLOP_RATE
-    seconds = estimate if parsed.seconds is None else parsed.seconds
-
-    if parsed.has_times or parsed.seconds is not None:
-        source = "as the file says"
-    elif all(layer.flop == 2 * prod(layer.shape) for layer in layers):  # the reader's default
-        source = GUESSED
-    else:
-        source = f"estimated from the flop of {batch} samples on a V100"
-
-    try:
-        return Workload(parsed.name, batch, seconds, layers, source)
-    except ConfigurationError as error:
-        raise ConfigurationError(f"{path}: {error}") from error

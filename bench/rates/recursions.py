@@ -6,19 +6,12 @@ not. This module builds no theorem, so that any rank can run it cheaply.
 
 from collections.abc import Mapping
 
-import numpy as np
-
 from bench.harness.jobs import Job, Outcome
 from bench.harness.runner import simulate_job
 from bench.predictions.checks import Check, Status
 from bench.predictions.reference import check_run
-from bench.predictions.translate import algorithm_of
-from bench.rates import arrivals
 from bench.rates.methods import LIBRARY_STEPS, Method, Setting
-from mpiddl.arrays import Array
 from mpiddl.event_log import replay_order_of
-from theory.curves.hard_function import mean_squared_gradients
-from theory.curves.orders import ArrivalOrder
 
 
 def check_library(
@@ -41,27 +34,3 @@ def check_library(
         label = f"{setting.variant} ({setting.workers} workers, {run.rounds} rounds)"
         found |= {f"{name} of {label}": check for name, check in run_checks.items()}
     return found
-
-
-@np.errstate(all="ignore")  # large steps may diverge
-def errors_by_step_size(setting: Setting, step_sizes: Array, seed: int) -> Array:
-    """Return the mean squared gradient of a setting's longest run at each of the step sizes."""
-    run = setting.library_run(seed)
-    algorithm = algorithm_of(run)
-
-    order = None
-    if algorithm.asynchronous:
-        rounds = setting.term.horizons[-1]
-        designed = arrivals.design(run, rounds=rounds, lead=setting.lead)
-        order = ArrivalOrder(rounds, [designed.events], snapshots=None)
-
-    squares = mean_squared_gradients(
-        algorithm,
-        setting.function,
-        step_sizes=step_sizes,
-        horizons=setting.term.horizons,
-        seed=seed,
-        at_models_read=algorithm.asynchronous and not algorithm.matrices,
-        order=order,
-    )
-    return np.nan_to_num(squares[-1].mean(axis=-1), nan=np.inf)

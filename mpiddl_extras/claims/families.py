@@ -15,8 +15,8 @@ import numpy as np
 import sympy as sp
 
 from bench.rates.methods import COMPRESSED_DIMENSION, Setting, Term, consensus_step
-from bench.rates.recursions import errors_by_step_size
 from mpiddl.arrays import Array
+from mpiddl_extras.claims.hard_runs import errors_by_step_size
 from mpiddl_extras.claims.monomials import (
     SIZES,
     Monomials,

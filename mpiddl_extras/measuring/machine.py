@@ -14,7 +14,7 @@ import numpy as np
 from bench.harness.header import print_header
 from bench.harness.network import measure_machine
 from bench.harness.root import from_root, require_writable
-from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
+from bench.harness.timing_model import ConstantGradient
 from bench.options import Options
 from bench.options.flags import add_problem
 from bench.output.files import write_text
@@ -29,6 +29,7 @@ from bench.perfmodel.machine import (
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.layout import Layout
 from mpiddl.problems import Problem, problem
+from mpiddl_extras.measuring.timing_runs import time_runs, timing_run
 
 if TYPE_CHECKING:
     from rich.console import Console

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.options import Options
-from bench.options.flags import add_json
 from bench.options.values import parse_names
+from mpiddl_extras.measuring.flags import add_json
 
 
 @dataclass(frozen=True)

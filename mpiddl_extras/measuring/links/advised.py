@@ -13,7 +13,7 @@ from functools import partial
 import numpy as np
 
 from bench.harness.root import from_root
-from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
+from bench.harness.timing_model import ConstantGradient
 from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.machine import MachineCosts
 from bench.perfmodel.workload import Layer, Workload
@@ -22,6 +22,7 @@ from mpiddl.stragglers import Constant
 from mpiddl_extras.measuring.links.hosts import Placement
 from mpiddl_extras.measuring.links.overlap import LAYERS, PHASE_SECONDS, layer_width, phase_share
 from mpiddl_extras.measuring.speed.measure import Measurement, summarize
+from mpiddl_extras.measuring.timing_runs import time_runs, timing_run
 from mpiddl_extras.planning.advise.advice import Advice
 from mpiddl_extras.planning.model.methods import Scenario, candidate_compressors
 from mpiddl_extras.planning.model.ranking import best_per_family, recommend

@@ -2,7 +2,7 @@
 
 The bytes that a host's ranks record as sent to other hosts should equal the bytes that its
 interfaces transmit in the same period, excluding packet headers. Where
-`theory.communication.cost.hosts` covers an exchange, it should give the mean of these over hosts.
+host_formulas.py covers an exchange, it should give the mean of these over hosts.
 """
 
 from __future__ import annotations
@@ -111,7 +111,9 @@ def compare_with_formula(
     text: str, variant: Variant, placement: Placement, measured: float
 ) -> Iterator[Measurement]:
     """Yield the bytes that left a host in a round and, if there is a formula, its deviation."""
-    from bench.harness.predict import bytes_between_hosts  # only rank 0 imports SymPy
+    from mpiddl_extras.measuring.links.host_bytes import (
+        bytes_between_hosts,  # only rank 0 imports SymPy
+    )
 
     label = f"host bytes: {text}"
     yield summarize(label, "vectors per host", [measured / (ENTRIES * ENTRY_BYTES)])

@@ -7,10 +7,10 @@ from functools import partial
 from pathlib import Path
 
 from bench.options import Options
-from bench.options.flags import add_json
 from bench.options.values import arg_type, parse_int, parse_names
 from bench.perfmodel.speeds import bits_per_second
 from mpiddl.errors import ConfigurationError
+from mpiddl_extras.measuring.flags import add_json
 from mpiddl_extras.measuring.links import CHECKS, SCALING
 
 

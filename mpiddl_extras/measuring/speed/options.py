@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.options import Options
-from bench.options.flags import add_json
+from mpiddl_extras.measuring.flags import add_json
 
 
 @dataclass(frozen=True)

@@ -14,23 +14,16 @@ from bench.harness.network import resolve_network
 from bench.harness.root import communicator, from_root, require_folder
 from bench.output.console import open_console
 from bench.output.ownership import json_keys
-from bench.perfmodel.cluster import (
-    CPU_GAMMA,
-    GPU_GAMMA,
-    INTERCONNECTS,
-    MEASURED,
-    Cluster,
-    bundled_clusters,
-    read,
-)
+from bench.perfmodel.cluster import CPU_GAMMA, GPU_GAMMA, MEASURED, Cluster, bundled_clusters, read
 from bench.perfmodel.cluster import is_file as is_network
-from bench.perfmodel.models import is_file, parameter_count, square_layers, workload
-from bench.perfmodel.workload import GIVEN, GUESSED, Workload
+from bench.perfmodel.workload import GIVEN, Workload
 from mpiddl.errors import ConfigurationError
 from mpiddl.stragglers import StragglerModel, stragglers
 from mpiddl.system.validation import MAX_WORKERS, require_at_most
 from mpiddl_extras.planning.advise.advice import Advice
-from mpiddl_extras.planning.advise.options import AdviseOptions
+from mpiddl_extras.planning.advise.model_files import GUESSED, is_file, load_workload
+from mpiddl_extras.planning.advise.model_sizes import parameter_count, square_layers
+from mpiddl_extras.planning.advise.options import INTERCONNECTS, AdviseOptions
 from mpiddl_extras.planning.model.methods import Scenario, candidate_compressors
 from mpiddl_extras.planning.model.ranking import Goal
 
@@ -157,7 +150,7 @@ def _given_seconds(options: AdviseOptions) -> float | None:
 def _listed_model(text: str) -> Workload:
     """Return a built-in model or that of a file; a refusal says how to do without the file."""
     try:
-        return workload(text)
+        return load_workload(text)
     except ConfigurationError as error:
         if not is_file(text):
             raise

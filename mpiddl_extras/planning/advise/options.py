@@ -11,10 +11,12 @@ from pathlib import Path
 from bench.options import Options
 from bench.options.flags import NETWORK_FORMS, add_int, add_out, add_stragglers
 from bench.options.values import arg_type, finite_or_nan, parse_network, parse_positive
-from bench.perfmodel.cluster import INTERCONNECTS
 from bench.perfmodel.models import MODELS
 from mpiddl.system.inputs.fields import TIME_UNITS
 from mpiddl.system.validation import MAX_WORKERS
+
+# The presets that `advise` takes for a kind of interconnect; its answer names them.
+INTERCONNECTS = {"infiniband": "ib100", "nvlink": "a100-roce"}
 
 
 @dataclass(frozen=True)

@@ -12,14 +12,7 @@ from typing import TypeAlias
 
 import numpy as np
 
-from bench.perfmodel.step import (
-    CommunicationModel,
-    CostFunction,
-    PhasedTransfers,
-    PreemptiveTransfers,
-    SerialTransfers,
-    predict_step,
-)
+from bench.perfmodel.step import CommunicationModel, CostFunction, PhasedTransfers, predict_step
 from bench.perfmodel.workload import ITEMSIZE, Workload
 from mpiddl.arrays import Array
 from mpiddl.compression.after import without_delay
@@ -29,6 +22,7 @@ from mpiddl.layout import BucketPlan, Layout
 from mpiddl.schedule import schedules
 from mpiddl.schedule.sizes import normalized_size
 from mpiddl_extras.planning.model.collectives import PipelinedCost
+from mpiddl_extras.planning.model.transfers import PreemptiveTransfers, SerialTransfers
 
 Weights: TypeAlias = "Array | float"  # one for each bucket, or for all
 

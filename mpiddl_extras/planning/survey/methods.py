@@ -43,12 +43,13 @@ from itertools import pairwise
 from math import log2
 from typing import NamedTuple
 
-from bench.perfmodel.step import SerialTransfers, ServerPipeline, Step, predict_step
+from bench.perfmodel.step import Step, predict_step
 from bench.perfmodel.workload import ITEMSIZE, Workload
 from mpiddl.comm.simulated import Network
 from mpiddl.layout import BucketPlan
 from mpiddl.schedule import schedules
 from mpiddl_extras.planning.model.collectives import ring_cost
+from mpiddl_extras.planning.model.transfers import SerialTransfers, ServerPipeline
 
 AllreduceCosts = Mapping[int, tuple[float, float]]  # GPU count -> seconds per message and per byte
 # The all-reduce costs with which MG-WFBP plans its messages.

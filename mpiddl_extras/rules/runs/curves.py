@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from math import nan
 from typing import TYPE_CHECKING
@@ -10,7 +11,8 @@ import numpy as np
 
 from bench.harness.runner import simulate_job
 from bench.harness.variants import VariantSpec
-from bench.output.series import gap_plot
+from bench.output.schema import Plot
+from bench.output.series import line
 from bench.predictions.adapters import order_of
 from bench.predictions.checks import Status
 from bench.predictions.convergence import check_samples
@@ -114,3 +116,14 @@ def compare(table: ProblemTable, spec: VariantSpec) -> CurveComparison:
         is_sampled=is_predicted and study.prediction is None,
         data_description=getattr(table.source, "description", ""),
     )
+
+
+def gap_plot(curve: Mapping[str, Array]) -> Plot:
+    """Plot the columns gap, measured_gap and, if it is known, predicted_gap against step."""
+    lines = [
+        line("one run", curve["step"], curve["gap"]),
+        line("mean of many runs", curve["step"], curve["measured_gap"], "reference"),
+    ]
+    if np.isfinite(curve["predicted_gap"]).any():
+        lines.append(line("prediction", curve["step"], curve["predicted_gap"], "theory"))
+    return Plot("loss", "gradients per worker", "f - f*", lines, log_y=True)

@@ -13,7 +13,7 @@ import numpy as np
 
 from bench.output.console import DEFAULT_WIDTH
 from bench.output.numbers import significant
-from bench.output.series import Plot, gap_plot, line
+from bench.output.series import Plot, line
 from bench.report.markup import Markup, element
 from mpiddl.arrays import Array
 from mpiddl.system.inputs.errors import escaped
@@ -22,6 +22,7 @@ from mpiddl_extras.rules.formulas.result import LEGEND, Formulas
 from mpiddl_extras.rules.runs import notebook
 from mpiddl_extras.rules.runs.analysis import PROPERTY_LABELS, Evidence, gather_evidence
 from mpiddl_extras.rules.runs.budget import Budget
+from mpiddl_extras.rules.runs.curves import gap_plot
 from mpiddl_extras.rules.runs.judging import Property, judge
 from mpiddl_extras.rules.runs.loading import bsp_rule
 from mpiddl_extras.rules.runs.proving import ProofOnData, prove_on_data, with_bound

@@ -9,13 +9,14 @@ import tracemalloc
 import numpy as np
 import pytest
 
-from bench.inputs import datasets, layers
+from bench.inputs import datasets
 from bench.perfmodel import cluster
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.inputs.frames import dense_arrays
 from mpiddl.system.inputs.graphs import read_graph
 from mpiddl.system.inputs.tables import parse_table
 from mpiddl.system.inputs.times import read_times
+from mpiddl_extras.planning.advise import layers
 from tests.launcher import environment
 
 LONG = "z" * 10_000

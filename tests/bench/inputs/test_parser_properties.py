@@ -16,12 +16,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bench.inputs import datasets, layers
+from bench.inputs import datasets
 from mpiddl.architecture.topology import matrices_of
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.inputs.graphs import read_graph
 from mpiddl.system.inputs.times import read_times
 from mpiddl.variant import Variant
+from mpiddl_extras.planning.advise import layers
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.harness.predict import bytes_between_hosts, cost_per_round
+from bench.harness.predict import cost_per_round
 from bench.predictions.translate import missing_reference
 from mpiddl.architecture import half_sum
 from mpiddl.architecture.half_formats import BFLOAT16, FLOAT16
@@ -16,6 +16,7 @@ from mpiddl.comm.collectives import by_host, halving_doubling, ring
 from mpiddl.comm.simulated import SimulatedCommunicator
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.replica import BucketState
+from mpiddl_extras.measuring.links.host_bytes import bytes_between_hosts
 from tests.mpiddl.architecture.test_scatter import finish, job
 
 SUM = "allreduce:auto,reduce=sum"

@@ -10,8 +10,7 @@ Totals   Messages and bytes are summed over ranks; time ends when the last rank 
 Buckets  The costs of several buckets add up.
 Files    forms.py evaluation | sums.py all-reduces | double_tree.py the double-tree
          recurrence | exchanges.py other collectives, servers, gossip, and compressors whose ranks
-         select entries jointly or refresh shared state periodically | hosts.py the bytes between
-         hosts of several ranks
+         select entries jointly or refresh shared state periodically
 Source   Thakur, Rabenseifner, Gropp, "Optimization of collective communication operations in
          MPICH", 2005; Chan, Heimlich, Purkayastha, van de Geijn, "Collective communication: theory,
          practice, and experience", 2007. Uneven blocks and the extra steps for n not a power of two

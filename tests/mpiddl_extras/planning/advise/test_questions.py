@@ -9,13 +9,14 @@ import pytest
 
 from bench.cli import parse
 from bench.perfmodel.cluster import NETWORKS, bundled_clusters, is_file, named_network, read
-from bench.perfmodel.models import MODELS, parameter_count, square_layers, workload
+from bench.perfmodel.models import MODELS, workload
 from bench.perfmodel.workload import Workload
 from mpiddl.errors import ConfigurationError
 from mpiddl_extras.planning.advise.accuracy import describe
 from mpiddl_extras.planning.advise.advice import Advice
 from mpiddl_extras.planning.advise.caveats import PCIE_BANDWIDTH, caveats
 from mpiddl_extras.planning.advise.command import advise, scenario_of
+from mpiddl_extras.planning.advise.model_sizes import parameter_count, square_layers
 from mpiddl_extras.planning.model.methods import IDENTITY, SCATTER
 from mpiddl_extras.planning.model.ranking import Goal
 from tests.sampling import sweep

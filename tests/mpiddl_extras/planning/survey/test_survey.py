@@ -10,10 +10,11 @@ import numpy as np
 import pytest
 
 from bench.perfmodel.models import workload
-from bench.perfmodel.step import ServerPipeline, predict_step
+from bench.perfmodel.step import predict_step
 from bench.perfmodel.workload import ITEMSIZE, Layer, Workload
 from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
+from mpiddl_extras.planning.model.transfers import ServerPipeline
 from mpiddl_extras.planning.survey import results
 from mpiddl_extras.planning.survey.fit import (
     MODELS,

@@ -7,7 +7,7 @@ from itertools import count
 import numpy as np
 import pytest
 
-from bench.harness.timing_model import ConstantGradient, time_runs, timing_run
+from bench.harness.timing_model import ConstantGradient
 from bench.perfmodel.machine import MachineCosts, median_timing
 from bench.perfmodel.workload import Layer, Workload
 from bench.schedules import measuring
@@ -26,6 +26,7 @@ from mpiddl_extras.measuring.links import (
 from mpiddl_extras.measuring.links.command import RUNNERS
 from mpiddl_extras.measuring.links.hosts import Placement
 from mpiddl_extras.measuring.speed.collectives import AllreduceCase
+from mpiddl_extras.measuring.timing_runs import time_runs, timing_run
 
 pytestmark = pytest.mark.mpi
 FAST = MachineCosts(median_timing([1e-5]), median_timing([1e-8]), median_timing([1e-10]), 1 << 20)

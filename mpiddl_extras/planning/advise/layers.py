@@ -1,4 +1,4 @@
-"""Read a model's list of layers from a table or JSON, for `bench.perfmodel.workload`.
+"""Read a model's list of layers from a table or JSON, for model_files.py.
 
 A layer has a name, a shape and a cost, in FLOPs or in seconds. Files spell these *fields* in many
 ways, often with a unit, as in GFLOPs or time_ms. Both formats are first turned into `_Row`s.

@@ -19,12 +19,13 @@ from bench.perfmodel.cluster import (
     read,
 )
 from bench.perfmodel.models import workload
-from bench.perfmodel.step import SerialTransfers, predict_step
+from bench.perfmodel.step import predict_step
 from mpiddl.comm.collectives import allgathers, parse_allreduce
 from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.errors import ConfigurationError
 from mpiddl.schedule import schedules
 from mpiddl_extras.planning.model.collectives import allgather_cost, allreduce_costs, server_cost
+from mpiddl_extras.planning.model.transfers import SerialTransfers
 from mpiddl_extras.planning.survey.table import CALIBRATION
 from mpiddl_extras.planning.survey.table import read as calibration
 from theory.communication.cost import parameter_server

@@ -12,7 +12,7 @@ from mpiddl_extras.planning.model import methods as cost_model
 from mpiddl_extras.planning.model.collectives import AffineCost
 from mpiddl_extras.planning.model.methods import ROUGH_ERROR, methods
 from mpiddl_extras.planning.model.rungs import rank_rungs
-from tests.bench.perfmodel.simulated_steps import random_setting, simulated_seconds
+from tests.mpiddl_extras.planning.model.simulated_steps import random_setting, simulated_seconds
 from tests.sampling import sweep
 
 pytestmark = pytest.mark.slow

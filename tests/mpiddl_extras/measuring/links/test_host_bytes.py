@@ -5,10 +5,10 @@ from fractions import Fraction
 import pytest
 
 import mpiddl
-from bench.harness.predict import bytes_between_hosts
 from bench.harness.timing_model import ConstantGradient
 from mpiddl.layout import Layout
-from theory.communication.cost.hosts import bytes_leaving_host
+from mpiddl_extras.measuring.links.host_bytes import bytes_between_hosts
+from mpiddl_extras.measuring.links.host_formulas import bytes_leaving_host
 
 ENTRIES = 720  # every number of senders below divides it, so that all shards are equal
 ENTRY_BYTES = 4

@@ -14,7 +14,7 @@ from mpiddl_extras.planning.model import collectives, half_sum
 from mpiddl_extras.planning.model.methods import ROUGH_ERROR, methods
 from mpiddl_extras.planning.model.ranking import Goal, rank_methods
 from mpiddl_extras.planning.model.rungs import rank_rungs
-from tests.bench.perfmodel.simulated_steps import random_setting, simulated_seconds
+from tests.mpiddl_extras.planning.model.simulated_steps import random_setting, simulated_seconds
 from tests.sampling import sweep
 
 

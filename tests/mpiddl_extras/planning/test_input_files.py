@@ -8,11 +8,11 @@ import pandas as pd
 import pytest
 
 from bench.perfmodel import cluster
-from bench.perfmodel.models import workload
 from bench.perfmodel.workload import Layer
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.schedule.merged import Merged
+from mpiddl_extras.planning.advise.model_files import load_workload
 from mpiddl_extras.planning.survey.results import read_measurements
 from mpiddl_extras.planning.survey.table import Throughput
 
@@ -54,7 +54,7 @@ def saved(tmp_path):
 
 @pytest.mark.parametrize("form", FORMS)
 def test_a_saved_table_gives_the_clean_values(saved, caplog, form):
-    assert workload(str(saved(FORMS[form](LAYERS)))).layers == EXPECTED
+    assert load_workload(str(saved(FORMS[form](LAYERS)))).layers == EXPECTED
     assert list(read_measurements(saved(FORMS[form](SURVEY.lower()))).values()) == [
         Throughput("ResNet-50", "10GbE-TCP", "BSP-A2A", 16, 64, 2400.5, 3.5 / 2400.5),
         Throughput("ResNet-50", "10GbE-TCP", "MG-WFBP", 32, 64, 4800),
@@ -66,7 +66,7 @@ def test_a_saved_table_gives_the_clean_values(saved, caplog, form):
     "shape", ["(64, 3, 7)", "torch.Size([64, 3, 7])", "64 \u00d7 3 X 7", "64 3 7", "64,3,7"]
 )
 def test_shapes_have_several_spellings(saved, shape):
-    assert workload(str(saved(LAYERS.replace("64x3x7", f'"{shape}"')))).layers == EXPECTED
+    assert load_workload(str(saved(LAYERS.replace("64x3x7", f'"{shape}"')))).layers == EXPECTED
 
 
 @pytest.mark.parametrize(
@@ -83,19 +83,19 @@ def test_shapes_have_several_spellings(saved, shape):
     ],
 )
 def test_the_cost_column_is_read_in_its_unit(saved, columns, cells, work, flop):
-    found = workload(str(saved(f"name,shape,{columns}\n%conv,5,{cells}\n")))
+    found = load_workload(str(saved(f"name,shape,{columns}\n%conv,5,{cells}\n")))
     assert found.layers == (Layer("%conv", (5,), work, flop),)
 
 
 def test_a_missing_operation_count_draws_a_notice(saved, caplog):
-    assert workload(str(saved(LAYERS.replace("1024000", "")))).layers[1].flop == 2 * 5120
+    assert load_workload(str(saved(LAYERS.replace("1024000", "")))).layers[1].flop == 2 * 5120
     assert "without flop, from layer 2, 'head'" in caplog.text
 
 
 def test_json_keys_have_several_spellings(saved, caplog):
     layers = [{"Name": x.name, "shape": x.shape, "FLOPs": x.flop, "kind": 1} for x in EXPECTED]
     text = json.dumps({"batch_size": 256, "time_ms": 250, "Layers": layers})
-    found = workload(str(saved(text.encode("utf-16"), "m.JSON")))
+    found = load_workload(str(saved(text.encode("utf-16"), "m.JSON")))
     assert (found.batch, found.seconds, found.layers) == (256, 0.25, EXPECTED)
     assert caplog.text.count("'kind' is not used") == 1
 
@@ -120,7 +120,7 @@ def test_json_keys_have_several_spellings(saved, caplog):
 )
 def test_an_ambiguous_layer_list_is_refused(saved, text, message):
     with pytest.raises(ConfigurationError, match=f"file.csv.*{message}"):
-        workload(str(saved(text)))
+        load_workload(str(saved(text)))
 
 
 def test_a_surplus_survey_cell_is_refused(saved):
@@ -145,7 +145,7 @@ def test_a_cluster_error_names_the_line(saved, line):
 
 def test_a_data_frame_saved_as_json_gives_its_layers(saved):
     frame = pd.DataFrame([{"name": x.name, "shape": x.shape, "flop": x.flop} for x in EXPECTED])
-    assert workload(str(saved(frame.to_json(), "m.json"))).layers == EXPECTED
+    assert load_workload(str(saved(frame.to_json(), "m.json"))).layers == EXPECTED
 
 
 def two_times(path):
