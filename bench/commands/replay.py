@@ -131,10 +131,6 @@ class ReplayOptions(Options):
             help="write a trace of each run for ui.perfetto.dev",
         )
 
-    def execute(self) -> None:
-        """Run the command."""
-        replay(self)
-
 
 def replay(options: ReplayOptions) -> None:
     """Replay on rank 0, while the other ranks sleep; exit with code 1 if a replay differs."""

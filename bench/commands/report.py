@@ -20,10 +20,6 @@ class ReportOptions(Options):
         """Declare the flags."""
         add_result_folder(parser)
 
-    def execute(self) -> None:
-        """Run the command."""
-        report(self)
-
 
 def report(options: ReportOptions) -> None:
     """Write the report on rank 0 and print its path."""

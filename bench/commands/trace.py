@@ -52,10 +52,6 @@ class TraceOptions(Options):
         add("--json", dest="out", type=Path, required=True, metavar="FILE",
             help="the trace file to write, for ui.perfetto.dev or chrome://tracing")  # fmt: skip
 
-    def execute(self) -> None:
-        """Run the command."""
-        trace(self)
-
 
 def _single_variant(text: str) -> tuple[VariantSpec, ...]:
     return (variant_or_plugin(text),)

@@ -136,12 +136,8 @@ def page(names: Iterable[str]) -> str:
 class EdgesOptions(Options):
     """`edges` has no options."""
 
-    def execute(self) -> None:
-        """Run the command."""
-        edges()
 
-
-def edges() -> None:
+def edges(options: EdgesOptions) -> None:
     """Print the page on rank 0, without communication."""
     with communicator() as comm:
         if comm.rank == 0:

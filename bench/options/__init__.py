@@ -14,7 +14,7 @@ class Options:
     """A parsed command. None or an empty tuple selects the default that its --help states.
 
     Every rank imports a subclass in order to parse, even for --help. So its module must load
-    neither MPI nor a large package, and `execute` imports what does.
+    neither MPI nor a large package, unlike the module of the command's function.
     """
 
     @staticmethod
@@ -25,10 +25,6 @@ class Options:
     def from_arguments(cls, parser: Parser, values: dict[str, Any]) -> Self:
         """Return the options for the parsed `values`, or report a usage error through `parser`."""
         return cls(**values)
-
-    def execute(self) -> None:
-        """Run the command; all ranks call this."""
-        raise NotImplementedError
 
 
 @dataclass(frozen=True)

@@ -163,12 +163,6 @@ class RunOptions(DataOptions, FolderOptions):
         _reject_ineffective_options(parser, values)
         return cls(**values)
 
-    def execute(self) -> None:
-        """Run the command."""
-        from bench.run.command import run
-
-        run(self)
-
     @property
     def run_parts(self) -> tuple[str, ...]:
         """The tables of the default run.

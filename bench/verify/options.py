@@ -46,9 +46,3 @@ class VerifyOptions(Options):
             help="print only progress and failures",
         )
         add_out(parser, "theory-report.json")
-
-    def execute(self) -> None:
-        """Run the command."""
-        from bench.verify import verify
-
-        verify(self)

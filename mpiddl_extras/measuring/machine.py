@@ -53,10 +53,6 @@ class MachineOptions(Options):
         parser.add_argument("--times", dest="out", type=Path, metavar="FILE",
             help="save per-layer backward times for merged:FILE and planned:FILE")  # fmt: skip
 
-    def execute(self) -> None:
-        """Run the command."""
-        machine(self)
-
 
 def machine(options: MachineOptions) -> None:
     """Measure and print the times, and optionally save them for `merged`; collective."""

@@ -26,9 +26,3 @@ class PeersOptions(Options):
             "default: the first four, or target on several hosts; the parts on text, groups, fp16, "
             "experiments and peaks need no mpirun",
         )  # fmt: skip
-
-    def execute(self) -> None:
-        """Run the command."""
-        from mpiddl_extras.measuring.peers.command import peers
-
-        peers(self)

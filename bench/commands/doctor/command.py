@@ -31,12 +31,8 @@ STYLES = {"ok": "green", "note": "dim", "warning": "yellow", "error": "bold red"
 class DoctorOptions(Options):
     """`doctor` has no options."""
 
-    def execute(self) -> None:
-        """Run the command."""
-        doctor()
 
-
-def doctor() -> None:
+def doctor(options: DoctorOptions) -> None:
     """Print the findings; raise SystemExit with code 1 if MPI is missing or does not start."""
     try:
         library = launcher.library_name(launcher.library_version())

@@ -48,9 +48,3 @@ class CellsOptions(Options):
         add_stragglers(parser, "slow:1e-3,factor=4")
         add_target(parser, "set by synchronous SGD")
         add_out(parser, "cells.json and cells.svg")
-
-    def execute(self) -> None:
-        """Run the command."""
-        from bench.compare.cells.command import cells
-
-        cells(self)

@@ -21,9 +21,3 @@ class CompressorsOptions(Options):
         add = parser.add_argument
         add("--quick", action="store_true", help="fewer gradients, seeds and repetitions")
         add_out(parser, "compressors.json and compressors.svg")
-
-    def execute(self) -> None:
-        """Run the command."""
-        from bench.compare.compressors.command import compressors
-
-        compressors(self)

@@ -127,12 +127,6 @@ class SweepOptions(Options):
         add("--out", type=Path, default=Path("out/sweep"), metavar="DIR",
             help="folder for the runs, tables and plots; default: %(default)s")  # fmt: skip
 
-    def execute(self) -> None:
-        """Run the command."""
-        from bench.compare.sweep.command import sweep
-
-        sweep(self)
-
 
 def _worker_counts(text: str) -> tuple[int, ...]:
     return tuple(sorted({parse_int(1, item, MAX_SIMULATED_RANKS) for item in parse_names(text)}))

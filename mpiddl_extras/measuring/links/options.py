@@ -60,12 +60,6 @@ class LinksOptions(Options):
         )
         add_json(parser)
 
-    def execute(self) -> None:
-        """Run the command."""
-        from mpiddl_extras.measuring.links.command import links
-
-        links(self)
-
 
 def _link_checks(text: str) -> tuple[str, ...]:
     names = parse_names(text)

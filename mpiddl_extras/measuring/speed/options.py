@@ -18,9 +18,3 @@ class SpeedOptions(Options):
     def add_arguments(parser: Parser) -> None:
         """Declare the flags."""
         add_json(parser)
-
-    def execute(self) -> None:
-        """Run the command."""
-        from mpiddl_extras.measuring.speed.command import speed
-
-        speed(self)

@@ -85,12 +85,6 @@ class AdviseOptions(Options):
             help="also print the best method of each kind, the reasons, and upgrades")  # fmt: skip
         add_out(parser, "advice.json, which lists every method")
 
-    def execute(self) -> None:
-        """Run the command."""
-        from mpiddl_extras.planning.advise.command import advise
-
-        advise(self)
-
 
 def parse_duration(text: str) -> float:
     """Parse a time such as 250ms or 1.5s into seconds; a bare number is in seconds."""

@@ -22,9 +22,3 @@ class SurveyOptions(Options):
         parser.add_argument("--table", type=Path, metavar="FILE", help=text)
         text = "write predictions.csv and plots to DIR"
         parser.add_argument("--out", type=Path, metavar="DIR", help=text)
-
-    def execute(self) -> None:
-        """Run the command."""
-        from mpiddl_extras.planning.survey.command import survey
-
-        survey(self)

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from bench import cli
 from bench.__main__ import _execute_without_mpi as execute
-from bench.cli import parse
 from bench.harness.root import single_process
 from bench.output.ownership import locked
 from mpiddl.errors import ConfigurationError
@@ -32,7 +32,8 @@ def accepts(command, folder):
     def start(*_, **__):
         raise Started
 
-    options = parse([*command.split(), "--out", str(folder)])
+    argv = [*command.split(), "--out", str(folder)]
+    options = cli.parse(argv)
     name = command.split()[0]
     package = type(options).__module__.removesuffix(".options")
     module = import_module(package if name == "verify" else f"{package}.command")
@@ -41,7 +42,7 @@ def accepts(command, folder):
         patch.setattr(module, first_step.get(name, "print_header"), start)
         patch.setattr("bench.rates.of_variants.command.print_header", start)
         try:
-            options.execute()
+            cli.execute(argv)
         except Started:
             return True
     return False

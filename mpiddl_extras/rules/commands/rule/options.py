@@ -149,12 +149,6 @@ class RuleOptions(DataOptions, FolderOptions):
             parser, "report.html and the JSON, CSV and PDF files; default: a new one under out/"
         )
 
-    def execute(self) -> None:
-        """Run the command."""
-        from mpiddl_extras.rules.commands.rule.command import rule
-
-        rule(self)
-
 
 def _swept_option(text: str) -> tuple[str, list[object]]:
     name, _, values = text.partition("=")
