@@ -1,6 +1,6 @@
 """Below a network-dependent density, the next gradient computation hides all communication.
 
-Theorem     theory.communication.tradeoffs: the largest density whose all-gather takes no
+Theorem     theory.rates.tradeoffs: the largest density whose all-gather takes no
             longer than a gradient
 Problem     any; top-k with error feedback, applied one round late (Pipe-SGD:
             ssp:1 / allreduce / ef+topk:k/b), on the benchmark's network. A gradient takes as long
@@ -37,7 +37,7 @@ class FreeDensity(Claim):
     scale: float = 1.0
 
     subject = Subject(
-        "communication is hidden up to the predicted density", "theory.communication.tradeoffs"
+        "communication is hidden up to the predicted density", "theory.rates.tradeoffs"
     )
 
     def jobs(self, budget: ClaimBudget) -> list[Job]:
@@ -53,7 +53,7 @@ class FreeDensity(Claim):
 
     def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Count the densities at which communication is hidden or exposed as predicted."""
-        from theory.communication.tradeoffs import hidden_density
+        from theory.rates.tradeoffs import hidden_density
 
         n = budget.workers(MIN_WORKERS)
         compute = _gradient_seconds(budget)

@@ -3,7 +3,7 @@
 Theorem     exact errors per round (theory.testbed.bias for H local steps,
             theory.testbed.exact.noise for density delta, theory.testbed.recursions.delayed for
             staleness s), combined with the round times of theory.communication.cost; and
-            theory.communication.tradeoffs, which derives a closed-form choice from the bounds
+            theory.rates.tradeoffs, which derives a closed-form choice from the bounds
 Problem     f = |x|^2 / 2 with noise, started far from the minimum. For H, heterogeneous curvature
             biases the local steps. A gradient takes an eighth of the time of an exchange; for s it
             takes as long as one, since pipelining hides no more than that
@@ -58,7 +58,7 @@ class WallClock(Claim):
 
     subject = Subject(
         "theory predicts the fastest H, delta and s",
-        "theory.communication.tradeoffs, theory.communication.cost",
+        "theory.rates.tradeoffs, theory.communication.cost",
     )
 
     def jobs(self, budget: ClaimBudget) -> list[Job]:
@@ -168,7 +168,7 @@ def exact_errors(parameter: str, value: int) -> Array:
 
 def _choice_from_bounds(parameter: str, scale: float) -> int:
     """Return the index of the value closest to the choice from the bounds."""
-    from theory.communication.tradeoffs import best_value
+    from theory.rates.tradeoffs import best_value
     from theory.symbols import exchange_time
 
     symbols = dict(L=1.0, n=N, sigma2=SIGMA2, gam=STEP_SIZE, gs=GRADIENT_SECONDS[parameter])

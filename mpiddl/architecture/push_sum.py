@@ -34,7 +34,7 @@ import numpy as np
 from mpiddl.architecture import ExchangeContext, architectures
 from mpiddl.architecture.checks import require_model_exchange
 from mpiddl.architecture.gossip_exchange import Mixer
-from mpiddl.architecture.graphs.from_file import FromFile
+from mpiddl.architecture.graph_file import FromFile
 from mpiddl.architecture.neighbours import GraphArchitecture
 from mpiddl.architecture.topology import Matrix, is_path
 from mpiddl.architecture.weights import TOLERANCE, require_nonnegative

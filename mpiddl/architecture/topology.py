@@ -79,7 +79,7 @@ def find_topology(graph: str) -> Topology:
     if not is_path(graph):
         found: Topology = topologies.parse(graph.replace(";", ","))
         return found
-    from mpiddl.architecture.graphs.from_file import FromFile  # lazy import: rarely needed
+    from mpiddl.architecture.graph_file import FromFile  # lazy import: rarely needed
 
     return FromFile(graph)
 

@@ -7,7 +7,6 @@ shards             how a model is divided among servers
 wire               the bytes of a message
 cost               the messages, bytes and time of an exchange
 least_step         a lower bound on the time of a step with overlap
-tradeoffs          the period, ratio and staleness that minimize the training time
 
 It may import `theory.common` and the notation below that.
 """

@@ -1,6 +1,6 @@
 """Read a graph file into an array of numbers: a matrix, or one row for each edge.
 
-Its meaning can depend on the number of ranks; see `mpiddl.architecture.graphs.from_file`.
+Its meaning can depend on the number of ranks; see `mpiddl.architecture.graph_file`.
 """
 
 import ast

@@ -8,7 +8,7 @@ from bench.harness.variants import parse_spec, resolve_auto_density
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.quadratic import isotropic_quadratic
-from theory.communication.tradeoffs import hidden_density
+from theory.rates.tradeoffs import hidden_density
 
 NETWORK = NETWORKS["10gbe"].network
 LINE = "ssp:1 / allreduce / ef+topk:free / whole"

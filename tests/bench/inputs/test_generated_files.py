@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from bench.inputs.datasets import read
-from mpiddl.architecture.graphs.from_file import FromFile
+from mpiddl.architecture.graph_file import FromFile
 from tests.bench.inputs import data_samples
 
 

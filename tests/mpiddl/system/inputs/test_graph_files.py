@@ -12,7 +12,7 @@ import scipy.io
 import scipy.sparse
 
 import mpiddl
-from mpiddl.architecture.graphs.from_file import FromFile
+from mpiddl.architecture.graph_file import FromFile
 from mpiddl.architecture.topology import find_topology, matrices_of
 from mpiddl.architecture.weights import check_mixing
 from mpiddl.errors import ConfigurationError

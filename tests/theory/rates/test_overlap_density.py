@@ -7,8 +7,8 @@ from fractions import Fraction
 import pytest
 
 from theory.communication.cost import ALLGATHER
-from theory.communication.tradeoffs import hidden_density
 from theory.communication.wire import PAYLOAD_BYTES
+from theory.rates.tradeoffs import hidden_density
 
 SIZES = {"b": 1000, "w": 4}
 

@@ -7,8 +7,7 @@
     w w ... w   n numbers on n lines: the matrix W, or a symmetric adjacency matrix of 0 and 1
 
 Ranks are numbered from 0, or from 1 if the edges name n and not 0.
-`mpiddl.system.inputs.graphs` reads
-the file formats.
+`mpiddl.system.inputs.graphs` reads the file formats.
 """
 
 from __future__ import annotations
@@ -42,9 +41,7 @@ class FromFile:
 
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n), or raise ConfigurationError if the file holds no graph of `n` ranks."""
-        from mpiddl.system.inputs.graphs import (
-            read_graph,  # the registry imports this module in any case
-        )
+        from mpiddl.system.inputs.graphs import read_graph  # deferred: rarely needed
 
         return _matrix(load(read_graph, self.path), n).copy()
 

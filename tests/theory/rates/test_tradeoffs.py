@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 import sympy as sp
 
-from theory.communication.tradeoffs import TRADEOFFS, best_value, time_to_target
+from theory.rates.tradeoffs import TRADEOFFS, best_value, time_to_target
 from theory.symbols import symbol
 
 GRID = {"H": np.linspace(1, 200, 1991), "delta": np.linspace(1e-3, 1, 1000)}

@@ -11,7 +11,7 @@ while `rest` grows with H, 1 / delta and s. The time to reach eps is minimal eit
 positive stationary point, which SymPy derives from the catalogue's bound, or at a boundary: H = 1,
 delta = 1, or s = es / gs, which hides all communication.
 
->>> from theory.communication.tradeoffs import best_value
+>>> from theory.rates.tradeoffs import best_value
 >>> numbers = {"L": 1, "n": 8, "sigma2": 4, "gam": 0.01, "eps": 0.1, "gs": 1}
 >>> [round(best_value("H", es=es, **numbers)) for es in (1, 10, 100)]
 [32, 96, 249]
@@ -28,7 +28,7 @@ Pipe-SGD. For an all-gather (`theory.communication.cost`) of k values and their 
 On a fast network k = b, and compression gains nothing. With 25 million entries, 32 ranks, 10 Gbit/s
 Ethernet and 0.1 s per gradient, one entry in thirty can be hidden:
 
->>> from theory.communication.tradeoffs import hidden_density
+>>> from theory.rates.tradeoffs import hidden_density
 >>> round(float(hidden_density(0.1, n=32, b=25_000_000, w=4, latency=2e-5, byte_time=8e-10)), 3)
 0.033
 """
