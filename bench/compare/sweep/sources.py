@@ -10,12 +10,12 @@ from pathlib import Path
 import numpy as np
 
 from mpiddl.system import extras
+from mpiddl.system.packages import import_own_packages
 
 INSTALLED = {"site-packages", "dist-packages"}  # the folders of pip and of Debian
 # Tables and figures are made anew each time, so their code is not listed.
 SIMULATING = (
-    "mpiddl",
-    f"{extras.PACKAGE}.pytorch",
+    *(prefix.removesuffix(".") for prefix in extras.LIBRARY_PREFIXES),
     "bench.harness",
     "bench.compare.sweep.problems",
 )
@@ -23,6 +23,7 @@ SIMULATING = (
 
 def code_digest(plugins: Sequence[Path]) -> str:
     """Return the hash; it depends on the contents of the files, and not on where they are."""
+    import_own_packages([extras.PACKAGE])  # or the search would run a user's file of that name
     files = {file for name in SIMULATING for file in _source_files(name)}
     files.update(plugins)
 
