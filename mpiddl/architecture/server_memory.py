@@ -3,10 +3,11 @@
 from collections.abc import Iterable
 
 from mpiddl.architecture import ExchangeContext
+from mpiddl.architecture.server_messages import Reply
 from mpiddl.architecture.server_update import SyncServer, apply_mean
 from mpiddl.architecture.shards import Shard
 from mpiddl.arrays import Array, has_several_blocks, short_blocks
-from mpiddl.compression import Channel, ChannelState, avoid_copies, is_uncompressed
+from mpiddl.compression import Channel, avoid_copies, is_uncompressed
 from mpiddl.optim import is_plain_sgd
 
 
@@ -31,9 +32,7 @@ def open_sync_server(context: ExchangeContext, shard: Shard, down: Channel) -> S
 class BlockwiseSyncServer(SyncServer):
     """Applies each block of the mean while it is in the cache, and never stores the whole."""
 
-    def aggregate(
-        self, pushes: Iterable[Array], count: float, clock: int
-    ) -> tuple[ChannelState, Array]:
+    def aggregate(self, pushes: Iterable[Array], count: float, clock: int) -> Reply:
         """Apply the mean of the uncompressed pushes of round `clock`; return the encoded reply."""
         vectors = list(pushes)
         for part, x, mean in short_blocks(self.x):

@@ -7,7 +7,7 @@ worker. `SequentialServer` queues single pushes, and saves memory by replying fr
 from functools import cached_property
 from math import nan
 from operator import attrgetter
-from typing import Any, ClassVar
+from typing import Any, ClassVar, TypeAlias
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.shards import Shard, open_downlink, open_uplink
@@ -18,6 +18,7 @@ from mpiddl.compression import Channel, ChannelState, is_uncompressed, restart_s
 from mpiddl.errors import ProtocolError
 from mpiddl.layout import intersect
 
+Reply: TypeAlias = tuple[ChannelState, Array]  # the state that encoded it, and its payload
 PUSH_TAG = 0
 PULL_TAG = 1
 _is_done = attrgetter("done")
@@ -123,8 +124,8 @@ class Server:
         self.pushes += 1
         return self.recorder.event_log.record(*self.location, worker, worker, clock, delay, nbytes)
 
-    def encode_model(self, state: ChannelState) -> tuple[ChannelState, Array]:
-        """Encode x, or a stateless NaN if non-finite; return the state used and the payload."""
+    def encode_model(self, state: ChannelState) -> Reply:
+        """Encode x, or a stateless NaN if non-finite."""
         if all_finite(self.x):
             return state, state.encode_message(defensive_copy(self.x, state))
         self.mean[...] = nan

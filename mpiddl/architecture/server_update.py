@@ -33,11 +33,11 @@ from collections.abc import Iterable
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.replay import slowest_count
-from mpiddl.architecture.server_messages import RoundServer, SequentialServer
+from mpiddl.architecture.server_messages import Reply, RoundServer, SequentialServer
 from mpiddl.architecture.shards import Shard
 from mpiddl.arrays import Array, namespace
 from mpiddl.comm import Request
-from mpiddl.compression import Channel, ChannelState
+from mpiddl.compression import Channel
 from mpiddl.optim import Optimizer, apply_optimizer
 from mpiddl.optim.weight_decay import apply_fraction
 
@@ -56,9 +56,7 @@ def apply_mean(
 class SyncServer(RoundServer):
     """Synchronous server: applies the mean of each round's pushes, summed in rank order."""
 
-    def aggregate(
-        self, pushes: Iterable[Array], count: float, clock: int
-    ) -> tuple[ChannelState, Array]:
+    def aggregate(self, pushes: Iterable[Array], count: float, clock: int) -> Reply:
         """Apply the mean of the pushes of round `clock`; return the encoded reply."""
         apply_mean(self.outer, self.x, pushes, count, self.mean, clock)
         return self.encode_model(self.reply_state)
