@@ -6,7 +6,7 @@ The table is generated, and a test compares that README with this command's outp
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, fields
+from dataclasses import fields
 from functools import partial
 from typing import Any
 
@@ -132,12 +132,7 @@ def page(names: Iterable[str]) -> str:
     return PAGE.format(b=LENGTH, table=table)
 
 
-@dataclass(frozen=True)
-class EdgesOptions(Options):
-    """`edges` has no options."""
-
-
-def edges(options: EdgesOptions) -> None:
+def edges(options: Options) -> None:
     """Print the page on rank 0, without communication."""
     with communicator() as comm:
         if comm.rank == 0:

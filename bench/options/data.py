@@ -1,18 +1,23 @@
 """The options that choose problems and describe data files, and the reading of those files."""
 
+from __future__ import annotations
+
 from argparse import ArgumentParser as Parser
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from bench.harness.variants import DEFAULT_PROBLEMS
-from bench.inputs.dataset import Dataset
-from bench.inputs.memory import Host, MemoryDemand, check_memory
 from bench.options import Options
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.problems.datasets import SCALINGS
 from mpiddl.registry import unknown_message
+
+if TYPE_CHECKING:
+    from bench.inputs.dataset import Dataset
+    from bench.inputs.memory import Host
 
 
 @dataclass(frozen=True)
@@ -57,7 +62,9 @@ def read_problems(
     The data must fit into the memory of the `hosts`, which has one entry for each rank, while
     `variants` are trained on it.
     """
+    from bench.inputs.dataset import Dataset  # deferred: parsing needs none of these
     from bench.inputs.datasets import read
+    from bench.inputs.memory import MemoryDemand, check_memory
 
     sources: dict[str, str | Dataset] = {}
     for text in options.problems or DEFAULT_PROBLEMS:

@@ -5,7 +5,7 @@ import shutil
 import sys
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from bench.commands.doctor.checks import Finding, findings
 from bench.commands.doctor.probe import (
@@ -27,12 +27,7 @@ GRACE_SECONDS = 5.0  # for rank 0 to print before another rank's failure ends th
 STYLES = {"ok": "green", "note": "dim", "warning": "yellow", "error": "bold red"}
 
 
-@dataclass(frozen=True)
-class DoctorOptions(Options):
-    """`doctor` has no options."""
-
-
-def doctor(options: DoctorOptions) -> None:
+def doctor(options: Options) -> None:
     """Print the findings; raise SystemExit with code 1 if MPI is missing or does not start."""
     try:
         library = launcher.library_name(launcher.library_version())

@@ -1,12 +1,6 @@
-"""`machine`: measure message, addition and layer times, and derive a schedule from them.
+"""The `machine` command: measure on all ranks, and print on rank 0."""
 
-The schedule `merged` groups layers into messages. For that it needs each layer's backward time,
-and the cost of an all-reduce: alpha seconds, plus beta seconds per byte.
-"""
-
-from argparse import ArgumentParser as Parser
-from dataclasses import dataclass, replace
-from pathlib import Path
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -15,8 +9,6 @@ from bench.harness.header import print_header
 from bench.harness.network import measure_machine
 from bench.harness.root import from_root, require_writable
 from bench.harness.timing_model import ConstantGradient
-from bench.options import Options
-from bench.options.flags import add_problem
 from bench.output.files import write_text
 from bench.perfmodel.machine import (
     REPETITIONS,
@@ -29,6 +21,7 @@ from bench.perfmodel.machine import (
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.layout import Layout
 from mpiddl.problems import Problem, problem
+from mpiddl_extras.measuring.machine.options import MachineOptions
 from mpiddl_extras.measuring.timing_runs import time_runs, timing_run
 
 if TYPE_CHECKING:
@@ -36,22 +29,6 @@ if TYPE_CHECKING:
 
 LAYERS = 8  # of the probe model
 ENTRIES = 256  # per layer
-
-
-@dataclass(frozen=True)
-class MachineOptions(Options):
-    """The options of `machine`."""
-
-    problems: tuple[str]
-    out: Path | None = None  # for the times of the layers
-
-    @staticmethod
-    def add_arguments(parser: Parser) -> None:
-        """Declare the flags."""
-        parser.epilog = "Needs two ranks: mpirun -np 2 python -m mpiddl bench machine"
-        add_problem(parser, ("digits_mlp",), "problem to profile; default: digits_mlp")
-        parser.add_argument("--times", dest="out", type=Path, metavar="FILE",
-            help="save per-layer backward times for merged:FILE and planned:FILE")  # fmt: skip
 
 
 def machine(options: MachineOptions) -> None:
