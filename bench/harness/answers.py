@@ -8,10 +8,11 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from bench.harness.timelines.table import ScheduleRecord, overlap_gains
-from bench.output import fastest, rates
+from bench.fastest import table as fastest
 from bench.output.numbers import count
 from bench.output.schema import BoundRecord, ExponentRecord, LawRecord, SpeedupRecord, by_method
+from bench.rates import table as rates
+from bench.schedules.table import ScheduleRecord, overlap_gains
 
 QUESTIONS = {  # by the part of the run
     "curves": "Do the loss curves follow theory?",

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
-from bench.output.rates import PICTURED_ROWS
 from bench.output.schema import ADDED, LEADING
 from bench.rates.comparisons import RowFacts
 from bench.rates.experiments import Experiment, Values
 from bench.rates.iterates import Iterate, MeanErrors, Trace, mean_errors
 from bench.rates.packed_problem import BOUND, Block, PackedProblem
+from bench.rates.table import PICTURED_ROWS
 from bench.rates.training import (
     Training,
     designed_arrivals,

@@ -6,8 +6,6 @@ from math import nan
 
 import numpy as np
 
-from bench.output.better_rates import listed_as_better
-from bench.output.rates import CONSENSUS_STEP, HARDER_IF_SMALL, UNMEASURED, by_losses
 from bench.output.schema import (
     ADDED,
     CONVEX,
@@ -20,6 +18,7 @@ from bench.output.schema import (
 )
 from bench.predictions import checks
 from bench.predictions.checks import Check, Status, passed_if
+from bench.rates.better_rates import listed_as_better
 from bench.rates.bound_runs import BoundMeasurement, BoundRun, plan_bound_run
 from bench.rates.bounds import BoundComparison, compare_with_bound, iterate_of
 from bench.rates.cells import proved_term
@@ -28,6 +27,7 @@ from bench.rates.errors import Error
 from bench.rates.experiments import Experiment
 from bench.rates.methods import LIBRARY_STEPS, Method
 from bench.rates.packed_problem import DRIFT, START
+from bench.rates.table import CONSENSUS_STEP, HARDER_IF_SMALL, UNMEASURED, by_losses
 from bench.rates.training import Measurement, Training
 from theory.catalogue import THEOREMS
 from theory.rates.cells import LAG, order_of_cell

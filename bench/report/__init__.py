@@ -29,10 +29,10 @@ def write_report(
     """
     from bench.output.files import why_unwritable, write_text
     from bench.output.ownership import RUN_REPORT, require_own
-    from bench.report.page import page, variant_rates_page
     from bench.report.pictures import can_draw, with_renderer
     from bench.report.results import read, read_variant_rates
     from bench.report.slides import pictures
+    from bench.run.page import page, variant_rates_page
     from mpiddl.errors import ConfigurationError
 
     require_own(folder, {NAME: RUN_REPORT})

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from bench.harness.timelines.bars import Timeline
-from bench.harness.timelines.table import ScheduleRecord
 from bench.output.migrate import upgrade
 from bench.output.schema import (
     BoundRecord,
@@ -26,7 +25,8 @@ from bench.output.schema import (
     VerdictRecord,
     build,
 )
-from bench.output.variant_rates import VARIANT_RATES_FILE, VariantRates
+from bench.rates.of_variants.table import VARIANT_RATES_FILE, VariantRates
+from bench.schedules.table import ScheduleRecord
 from mpiddl.errors import ConfigurationError
 
 T = TypeVar("T")

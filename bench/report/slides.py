@@ -10,10 +10,10 @@ from itertools import count
 from math import ceil
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from bench.curves.comparison import PALETTE, MeanCurve, gap_name, mean_curves, positive_values
 from bench.harness.families import FAMILIES, method_and_variant
 from bench.output.files import BOUNDS_PICTURE, CURVES_PICTURE, PICTURE_CREATOR
-from bench.report import bounds_picture
-from bench.report.curves import PALETTE, MeanCurve, gap_name, mean_curves, positive_values
+from bench.rates import bounds_picture
 from bench.report.markup import STYLE
 from bench.report.pictures import RC_PARAMS, line_style, plot_style
 from bench.report.results import ResultFolder

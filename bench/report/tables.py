@@ -6,9 +6,9 @@ from math import nan
 from typing import NamedTuple
 from urllib.parse import quote
 
+from bench.bounds.table import TERM_LABELS
+from bench.bounds.table import cells as bound_cells
 from bench.harness.families import FAMILIES, family_of, method_title, short_variant
-from bench.output.bounds import TERM_LABELS
-from bench.output.bounds import cells as bound_cells
 from bench.output.numbers import (
     DASH,
     format_plain,

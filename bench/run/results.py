@@ -15,19 +15,19 @@ from bench.curves.small_step import small_step_notice
 from bench.harness import answers
 from bench.harness.judge import Verdict
 from bench.harness.timelines.bars import Timeline
-from bench.harness.timelines.table import ScheduleRecord
 from bench.output.console import Progress
-from bench.output.rates import measured_verdicts
 from bench.output.schema import BoundRecord, ExponentRecord, LawRecord, SpeedupRecord
 from bench.perfmodel.cluster import NamedNetwork
 from bench.predictions.tables import ProblemTable
+from bench.rates.table import measured_verdicts
 from bench.report import NAME
+from bench.report.folder import ResultWriter
 from bench.report.pictures import Renderer
-from bench.run.folder import ResultWriter
 from bench.run.options import RunOptions
 from bench.run.short_output import ShortPrinter
 from bench.run.terminal import Printer
 from bench.run.verdict_table import verdicts_table
+from bench.schedules.table import ScheduleRecord
 
 
 class RunOutput:

@@ -11,17 +11,16 @@ from rich.console import Console
 
 from bench.curves.mpi_run import excess_warning
 from bench.curves.rows import CheckedRow
+from bench.fastest import table as fastest
 from bench.harness.answers import QUESTIONS
 from bench.harness.families import OWN_NAMES
 from bench.harness.targets import TargetCost
-from bench.harness.timelines.table import ScheduleRecord
-from bench.output import fastest
-from bench.output.rates import WHERE_THEOREMS_ARE
 from bench.output.schema import BoundRecord, LawRecord, SpeedupRecord
 from bench.output.uncertainty import marked
 from bench.perfmodel.cluster import NamedNetwork
 from bench.predictions.checks import Status
 from bench.predictions.tables import ProblemTable
+from bench.rates.table import WHERE_THEOREMS_ARE
 from bench.run.terminal import (
     EVIDENCE_LEGEND,
     TARGET_COLUMNS,
@@ -33,6 +32,7 @@ from bench.run.terminal import (
     target_cells,
     verdict_counts,
 )
+from bench.schedules.table import ScheduleRecord
 
 PARTS_WITH_TABLES = ("rates", "curves")
 CURVES_INTRODUCTION = (

@@ -12,16 +12,15 @@ from rich.cells import cell_len
 from rich.console import Console
 from rich.text import Text
 
+from bench.bounds.table import LEGEND as BOUND_LEGEND
+from bench.bounds.table import cells as bound_cells
+from bench.bounds.table import introduction, omissions
 from bench.curves.mpi_run import excess_warning
 from bench.curves.rows import CheckedRow
+from bench.fastest import table as fastest
 from bench.harness.answers import QUESTIONS
 from bench.harness.families import DESCRIPTIONS, family_of, method_title
 from bench.harness.targets import MIN_LEAD, Target
-from bench.harness.timelines.table import ScheduleRecord, print_schedules
-from bench.output import fastest, rates
-from bench.output.bounds import LEGEND as BOUND_LEGEND
-from bench.output.bounds import cells as bound_cells
-from bench.output.bounds import introduction, omissions
 from bench.output.numbers import compact, compact_size, count, exponential, seconds
 from bench.output.schema import (
     EVIDENCE_LABELS,
@@ -38,6 +37,8 @@ from bench.perfmodel.cluster import NamedNetwork
 from bench.predictions.checks import Status, reasons
 from bench.predictions.convergence import limit_at_largest_error
 from bench.predictions.tables import ProblemTable
+from bench.rates import table as rates
+from bench.schedules.table import ScheduleRecord, print_schedules
 from mpiddl.system.inputs.errors import escaped
 from theory.common.statistics import Estimate
 from theory.common.tables import table_row

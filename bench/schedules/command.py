@@ -9,8 +9,8 @@ from bench.harness.runner import JobRunner
 from mpiddl.comm.simulated import Network
 
 if TYPE_CHECKING:
-    from bench.harness.timelines.table import ScheduleRecord
     from bench.schedules.methods import Setting
+    from bench.schedules.table import ScheduleRecord
 
 WORKERS = 4  # the messages to simulate grow with the square of this
 QUICK_WORKERS = 2

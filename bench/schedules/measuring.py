@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from bench.harness.timelines.bars import timeline
-from bench.harness.timelines.table import TOLERANCES, ScheduleRecord
 from bench.perfmodel.models import workload
 from bench.schedules.methods import MODELS, Setting, variant_of
 from bench.schedules.prediction import least_seconds, predicted_seconds
 from bench.schedules.scale_model import STEP_SIZE, SampledQuadratic, TimedQuadratic
+from bench.schedules.table import TOLERANCES, ScheduleRecord
 from mpiddl.comm.simulated import Simulator, Span
 from mpiddl.layout import Layout
 from mpiddl.schedule.partitioned import Partitioned

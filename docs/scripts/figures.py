@@ -12,10 +12,10 @@ from matplotlib.lines import Line2D
 from matplotlib.ticker import EngFormatter
 
 import mpiddl
+from bench.curves.comparison import X_AXES, MeanCurve, mean_curves
 from bench.harness.families import FAMILIES, method_and_variant
 from bench.output.schema import BoundRecord
-from bench.report import bounds_picture, rates_picture
-from bench.report.curves import X_AXES, MeanCurve, mean_curves
+from bench.rates import bounds_picture, rates_picture
 from bench.report.results import read
 from bench.report.slides import light_colour
 from mpiddl.arrays import Array

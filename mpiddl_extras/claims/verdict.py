@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 import sympy as sp
 
-from bench.output.rates import MEANINGS
+from bench.rates.table import MEANINGS
 from mpiddl.system.validation import require_integer
 from mpiddl_extras.claims import families, implying, lower_bounds, neighbours
 from mpiddl_extras.claims.constants import hidden_constants

@@ -12,13 +12,13 @@ from bench.harness.header import print_header
 from bench.harness.pool import rank_pool
 from bench.harness.root import from_root, require_folder
 from bench.harness.variants import Count
-from bench.output import variant_rates as output
 from bench.output.console import Progress
 from bench.output.files import write, write_text
 from bench.output.ownership import PANELS, VARIANT_RATES
-from bench.output.variant_rates import VARIANT_RATES_FILE, VariantRates
+from bench.rates.of_variants import table as output
 from bench.rates.of_variants.runs import run_trial
 from bench.rates.of_variants.study import VariantStudy
+from bench.rates.of_variants.table import VARIANT_RATES_FILE, VariantRates
 from bench.run.options import RunOptions
 from mpiddl.errors import ConfigurationError
 
@@ -86,8 +86,8 @@ def _saved_records(folder: Path | None) -> list[VariantRates]:
 
 def _save(folder: Path, record: VariantRates) -> list[Path]:
     """Add `record` to the folder, in place of an earlier one of the same run; return the files."""
+    from bench.rates.of_variants.section import picture
     from bench.report.pictures import can_draw
-    from bench.report.variant_rates import picture
 
     by_run = {one.run: one for one in [*_saved_records(folder), record]}
     records = [*by_run.values()]

@@ -11,10 +11,10 @@ import numpy as np
 from bench.harness.variants import AUTO_TOPK, VariantSpec
 from bench.options.values import MAX_STEPS
 from bench.output.schema import ADDED, LEADING, NONCONVEX
-from bench.output.variant_rates import Point, ProvedPowers, VariantRates
 from bench.rates.errors import at_best_step_size
 from bench.rates.of_variants.problem import ENTRIES
 from bench.rates.of_variants.runs import Outcome, Trial, library_run, run_trial
+from bench.rates.of_variants.table import Point, ProvedPowers, VariantRates
 from bench.rates.packed_problem import DRIFT, NOISE, Block
 from mpiddl.architecture.allreduce import group_size
 from mpiddl.architecture.graphs.standard import Complete

@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterator
 from bench.harness.header import print_header
 from bench.harness.network import measure_machine
 from bench.harness.root import require_writable
-from bench.harness.timelines.table import print_schedules
 from bench.output.numbers import count
 from bench.perfmodel.machine import MachineCosts
+from bench.schedules.table import print_schedules
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
 from mpiddl_extras.measuring.links import CHECKS, SCALING

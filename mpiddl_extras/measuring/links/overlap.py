@@ -13,7 +13,6 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from bench.harness.timelines.table import ScheduleRecord
 from bench.perfmodel.machine import MachineCosts
 from bench.perfmodel.workload import ITEMSIZE
 from bench.schedules.measuring import (
@@ -25,6 +24,7 @@ from bench.schedules.measuring import (
 )
 from bench.schedules.methods import METHODS, Setting, columns, variant_of
 from bench.schedules.prediction import predicted_seconds
+from bench.schedules.table import ScheduleRecord
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.comm.simulated import Network
 from mpiddl.schedule.planned import Planned

@@ -20,6 +20,7 @@ from bench.fastest.caption import describe
 from bench.fastest.collectives import candidates, with_fastest_collectives
 from bench.fastest.command import speedup_table
 from bench.fastest.judging import judge_cluster, standings
+from bench.fastest.section import section
 from bench.fastest.selection import select_setting
 from bench.fastest.setting import (
     BASELINE,
@@ -32,13 +33,12 @@ from bench.fastest.setting import (
     Setting,
     Trial,
 )
+from bench.fastest.table import legend, terminal_table
 from bench.harness.variants import parse_spec
 from bench.output.console import Progress
-from bench.output.fastest import legend, terminal_table
 from bench.output.files import write
 from bench.output.schema import SpeedupRecord, build
 from bench.perfmodel.cluster import NETWORKS
-from bench.report.fastest import section
 from bench.run.results import RunOutput
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.comm.simulated import SimulatedCommunicator

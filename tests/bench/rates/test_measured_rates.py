@@ -16,23 +16,22 @@ import sympy as sp
 from rich.console import Console
 
 from bench.harness import answers
-from bench.output import better_rates, rates
 from bench.output.migrate import upgrade
 from bench.output.schema import LOSSES, ExponentRecord, build, by_method
 from bench.perfmodel.cluster import NETWORKS
 from bench.predictions.adapters import order_of
 from bench.predictions.checks import Status
 from bench.predictions.translate import algorithm_of
-from bench.rates import arrivals, judging, recursions
+from bench.rates import arrivals, better_rates, bounds_picture, judging, recursions
+from bench.rates import section as report
+from bench.rates import table as rates
 from bench.rates.cells import proved_term
 from bench.rates.command import library_jobs, measure_without_mpi, plan_row
 from bench.rates.experiments import EXPERIMENTS
 from bench.rates.methods import ADDED, LEADING, METHODS, QUICK_METHODS, HardProblem
 from bench.rates.training import simulate_training
-from bench.report import bounds_picture
-from bench.report import rates as report
+from bench.report.folder import ResultWriter
 from bench.report.results import read
-from bench.run.folder import ResultWriter
 from bench.run.short_output import ShortPrinter
 from bench.run.terminal import Printer
 from mpiddl import simulate, theory_of

@@ -12,9 +12,9 @@ from types import CodeType
 
 import pytest
 
-from bench.output import rates
 from bench.predictions.checks import Status
 from bench.rates import packed_problem
+from bench.rates import table as rates
 from bench.rates.command import measure_without_mpi, plan_row
 from bench.rates.experiments import EXPERIMENTS
 from bench.rates.methods import LIBRARY_STEPS, METHODS

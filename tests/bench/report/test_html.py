@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
+from bench.curves.details import _details
 from bench.output.schema import RowRecord
 from bench.report import write_report
-from bench.report.checks import _details
 from bench.report.tables import all_figures, variants
 from mpiddl.errors import ConfigurationError
 from tests.bench.report import html_sample

@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 from matplotlib.figure import Figure
 
+from bench.curves.comparison import mean_curves
 from bench.report import results, slides
-from bench.report.curves import mean_curves
 from tests.released.samples import unpack
 
 

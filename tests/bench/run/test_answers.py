@@ -13,8 +13,6 @@ from rich.console import Console
 from bench import cli
 from bench.harness import answers
 from bench.harness.answers import RowVerdict
-from bench.harness.timelines.table import ScheduleRecord
-from bench.output import rates
 from bench.output.schema import (
     BoundRecord,
     ExponentRecord,
@@ -24,10 +22,12 @@ from bench.output.schema import (
     SpeedupRecord,
 )
 from bench.perfmodel.cluster import NETWORKS
-from bench.report.page import page
+from bench.rates import table as rates
 from bench.report.results import ResultFolder
 from bench.run.options import DEFAULT_PARTS, RUN_PARTS
+from bench.run.page import page
 from bench.run.results import RunOutput
+from bench.schedules.table import ScheduleRecord
 
 ROW = RowVerdict("data", "bsp", "HOLDS", "theory")
 LAW = LawRecord("delay", "HOLDS", predicted=1, measured=0.97, ratios=[1], problem="data")

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from bench.output.bounds import conclusions
+from bench.bounds.table import conclusions
 from bench.output.console import Progress
 from bench.output.schema import BoundRecord, BoundTerm
 from bench.perfmodel.cluster import NETWORKS

@@ -9,10 +9,9 @@ import pytest
 from rich.console import Console
 
 from bench import cli
+from bench.curves import details as checks
 from bench.harness.answers import QUESTIONS
 from bench.harness.targets import Target
-from bench.output.better_rates import listed_as_better
-from bench.output.rates import UNMEASURED
 from bench.output.schema import (
     ADDED,
     EXPONENTIAL,
@@ -27,11 +26,12 @@ from bench.perfmodel.cluster import NETWORKS
 from bench.predictions.checks import Check, Status
 from bench.predictions.table_rows import table_row
 from bench.predictions.tables import default_specs
+from bench.rates import section as rates_section
+from bench.rates.better_rates import listed_as_better
 from bench.rates.cells import proved_term
 from bench.rates.experiments import MPI_ROW
 from bench.rates.methods import METHODS
-from bench.report import checks
-from bench.report import rates as rates_section
+from bench.rates.table import UNMEASURED
 from bench.report.results import ResultFolder, read
 from bench.run.results import RunOutput
 from mpiddl import stragglers

@@ -8,14 +8,14 @@ from functools import cache
 import pytest
 from rich.console import Console
 
-from bench.harness.timelines.table import ScheduleRecord, print_schedules
 from bench.output.schema import build
-from bench.report.schedules import section
 from bench.schedules import measuring
 from bench.schedules.command import LINK, QUICK_WORKERS, WORKERS, simulations
 from bench.schedules.measuring import TimedRun, judge, simulate_method
 from bench.schedules.methods import METHODS, Setting, columns
 from bench.schedules.prediction import predicted_seconds
+from bench.schedules.section import section
+from bench.schedules.table import ScheduleRecord, print_schedules
 from mpiddl import Network, core, train
 from mpiddl.schedule import priority
 from tests.launcher import ROOT

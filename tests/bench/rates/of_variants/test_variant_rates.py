@@ -10,11 +10,18 @@ import pytest
 from bench.cli import parse
 from bench.harness.variants import parse_spec
 from bench.output.files import write
-from bench.output.variant_rates import STALL_POWER, Point, VariantRates, notes, summary, table_rows
 from bench.rates.of_variants.runs import TURN_ROUNDS, Outcome, library_run, run_trial
+from bench.rates.of_variants.section import picture
 from bench.rates.of_variants.study import VariantStudy
+from bench.rates.of_variants.table import (
+    STALL_POWER,
+    Point,
+    VariantRates,
+    notes,
+    summary,
+    table_rows,
+)
 from bench.report import results, write_report
-from bench.report.variant_rates import picture
 from mpiddl.errors import ConfigurationError
 from tests.launcher import launch_commands
 from tests.released.samples import unpack

@@ -6,7 +6,7 @@ from functools import partial
 
 import numpy as np
 
-from bench.output.variant_rates import LEGEND, Point, VariantRates, notes, summary, table_rows
+from bench.rates.of_variants.table import LEGEND, Point, VariantRates, notes, summary, table_rows
 from bench.report.markup import STYLE, Markup, element, figure, intro, join
 from bench.report.pictures import Axes, PlotLine, legend, line_style, panel, standalone_svg
 from bench.report.tables import data_table, scrollable

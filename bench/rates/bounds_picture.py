@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from bench.output.rates import PICTURED_ROWS
 from bench.output.schema import CONVEX, NONCONVEX, STRONGLY_CONVEX, BoundCurve, ExponentRecord
+from bench.rates.table import PICTURED_ROWS
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

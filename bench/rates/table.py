@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from fractions import Fraction
 
-from bench.output.better_rates import BetterPower, listed_as_better
 from bench.output.schema import EXPONENTIAL, LEADING, LOSSES, ExponentRecord
+from bench.rates.better_rates import BetterPower, listed_as_better
 from theory.rates import methods
 
 UNMEASURED = "UNMEASURED"  # the verdict of an exponent that is only proved

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from bench.output import fastest
+from bench.fastest import table as fastest
 from bench.output.numbers import DASH
 from bench.output.schema import SpeedupRecord, by_method
 from bench.report.markup import Markup, element, intro, join

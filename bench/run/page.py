@@ -7,31 +7,26 @@ if the result folder has nothing for them.
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from bench.bounds import on_data
+from bench.bounds import table as bounds
+from bench.curves import comparison as curves
+from bench.curves import details as checks
+from bench.fastest import section as fastest
 from bench.harness import answers
 from bench.harness.families import MEANING_OF_HOLDS
-from bench.output import bounds
 from bench.output.numbers import count, format_plain, scientific, seconds
-from bench.output.rates import measured_verdicts
 from bench.output.schema import MachineRecord, RowRecord
-from bench.output.variant_rates import VariantRates
-from bench.report import bounds_on_data as on_data
+from bench.rates import section as rates
+from bench.rates.of_variants import section as variant_rates
+from bench.rates.of_variants.table import VariantRates
+from bench.rates.table import measured_verdicts
 from bench.report import cells as method_grid
-from bench.report import (
-    checks,
-    costs,
-    curves,
-    fastest,
-    graphs,
-    rates,
-    schedules,
-    tables,
-    timelines,
-    variant_rates,
-)
+from bench.report import costs, graphs, tables, timelines
 from bench.report import evidence as figures
 from bench.report.markup import Markup, document, element, intro, join
 from bench.report.pictures import can_draw
 from bench.report.results import ResultFolder
+from bench.schedules import section as schedules
 
 NO_MATPLOTLIB = (
     "Plots are missing: matplotlib is not installed. Install it with "

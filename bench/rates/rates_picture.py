@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
-from bench.output import rates
 from bench.output.schema import (
     CONVEX,
     LEADING,
@@ -20,6 +19,7 @@ from bench.output.schema import (
     ExponentRecord,
     by_method,
 )
+from bench.rates import table as rates
 from mpiddl.arrays import Array
 
 if TYPE_CHECKING:

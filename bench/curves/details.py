@@ -7,13 +7,13 @@ from typing import Any
 
 import numpy as np
 
+from bench.curves.comparison import gap_name
 from bench.harness.families import DESCRIPTIONS, method_title
 from bench.output.numbers import DIVERGED_ABOVE
 from bench.output.schema import CHECK_LABELS, CheckRecord, ExponentRecord, Plot, RowRecord
-from bench.report.curves import gap_name
+from bench.rates.section import theorems_of
 from bench.report.markup import Markup, document, element, intro, join
 from bench.report.pictures import Axes, PlotLine, legend, panel
-from bench.report.rates import theorems_of
 from bench.report.results import ResultFolder
 from bench.report.tables import all_figures, badge
 

@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, TypeAlias
 from urllib.parse import quote
 
-from bench.output import rates
 from bench.output.schema import EXPONENTIAL, ExponentRecord, by_method
-from bench.report import bounds_picture, rates_picture
+from bench.rates import bounds_picture, rates_picture
+from bench.rates import table as rates
 from bench.report.markup import Markup, element, intro, join
 from bench.report.pictures import embed, placeholder, plot_style
 from bench.report.tables import badge, data_table, scrollable

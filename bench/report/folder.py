@@ -7,12 +7,12 @@ from pathlib import Path
 from typing import Any
 
 from bench.compare.cells.files import save as save_cells
+from bench.curves.details import unfinished_page
 from bench.curves.plots import plots
 from bench.curves.rows import CheckedRow
 from bench.curves.saved import curve_record, replay_name, replay_record
 from bench.harness.judge import Verdict
 from bench.harness.timelines.bars import Timeline
-from bench.harness.timelines.table import ScheduleRecord
 from bench.output.files import remove_pictures, write, write_text
 from bench.output.schema import (
     NONCONVEX,
@@ -24,8 +24,8 @@ from bench.output.schema import (
 )
 from bench.perfmodel.cluster import NamedNetwork
 from bench.report import NAME, write_report
-from bench.report.checks import unfinished_page
 from bench.report.pictures import Renderer
+from bench.schedules.table import ScheduleRecord
 from mpiddl.system.symlinks import remove_link
 
 # The files that every folder has, even if their part of the run is left out.

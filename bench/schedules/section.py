@@ -3,16 +3,10 @@
 from collections.abc import Sequence
 
 from bench.harness.timelines.bars import Timeline
-from bench.harness.timelines.table import (
-    HEADERS,
-    ScheduleRecord,
-    explanation,
-    failures,
-    tables_by_model,
-)
 from bench.report import timelines
 from bench.report.markup import Markup, element, intro, join
 from bench.report.tables import badge, data_table, scrollable
+from bench.schedules.table import HEADERS, ScheduleRecord, explanation, failures, tables_by_model
 
 INTRODUCTION = (
     "The methods of the quantitative survey, with ring all-reduce (A2A) or parameter servers (PS). "
