@@ -5,8 +5,8 @@ They are other quantities than today's, so `migrate` cannot convert them.
 
 from collections.abc import Sequence
 
+from bench.bounds.record import BoundRecord
 from bench.output.numbers import format_plain
-from bench.output.schema import BoundRecord
 from bench.report.markup import Markup, element
 from bench.report.tables import badge, data_table, scrollable
 

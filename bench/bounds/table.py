@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
+from bench.bounds.record import BoundRecord
 from bench.output.numbers import count
-from bench.output.schema import BoundRecord
 
 TERM_LABELS = {"rate": "rate", "noise_floor": "noise", "bias": "bias", "nonconvex": "nonconvex"}
 LEGEND = {

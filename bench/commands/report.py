@@ -27,6 +27,6 @@ def report(options: ReportOptions) -> None:
         first = comm.rank == 0
     if first:
         from bench.output.console import open_console
-        from bench.report import write_report
+        from bench.run.report import write_report
 
         open_console().print(f"written: {write_report(options.out)}", markup=False, soft_wrap=True)

@@ -1,11 +1,12 @@
-"""The default run: train variants under MPI and check every loss curve against theory.
+"""Do the loss curves follow theory? `--only curves`. `bench.question` describes a question's parts.
 
-| module    | ranks | content                                          |
-|-----------|-------|--------------------------------------------------|
-| `command` | all   | the sequence of work                             |
-| `judging` | any   | the work on one row, with `bench.predictions`    |
-| `rows`    | any   | one verdict per row                              |
-| `results` | 0     | output, through `terminal`, `folder` and `plots` |
-
-Without --verbose or --only, `short_output` takes the place of `terminal`.
+| modules                                 | ranks | content                                     |
+|-----------------------------------------|-------|---------------------------------------------|
+| `command`                               | all   | the sequence of work                        |
+| `judging`, `mpi_run`, `rows`, `timing`  | any   | the work on one row, and its verdict        |
+| `output`, `terminal`, `short_terminal`  | 0     | the printed lines                           |
+| `files`, `saved`, `plots`               | 0     | the stored rows                             |
+| `question`                              | 0     | the answer                                  |
+| `section`, `details`, `background`      | 0     | the report's sections                       |
+| `comparison`, `variants_table`, `slide` | 0     | their plots and tables, and a picture file  |
 """

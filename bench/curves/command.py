@@ -1,4 +1,4 @@
-"""The sequence of the default `bench run`, on all ranks.
+"""The training and checking of the loss curves, on all ranks.
 
 A *row* is one variant on one problem, and a *wave* is a group of rows that are trained together.
 All ranks train a wave under MPI. Each row is then studied and judged by one rank of a pool, while
@@ -9,53 +9,30 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import replace
 from functools import cache, partial
-from itertools import groupby, islice, pairwise
+from itertools import pairwise
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from bench.harness.device import require_device
 from bench.harness.families import MEANING_OF_HOLDS
 from bench.harness.interleaving import is_crowded
 from bench.harness.jobs import Execution
 from bench.harness.pool import map_on_ranks, rank_pool
 from bench.harness.root import from_root
 from bench.harness.runner import JobRunner
-from bench.harness.sources import shared_sources
-from bench.harness.sweep import round_up
-from bench.harness.variants import (
-    DEFAULT_PROBLEMS,
-    FULL_STEPS,
-    VariantSpec,
-    full_specs,
-    group_notices,
-    resolve_auto_density,
-    step_size_grid,
-)
-from bench.inputs.dataset import Dataset
-from bench.inputs.memory import Host
-from bench.laws.runs import LawRun, run_law
-from bench.options.data import read_problems
+from bench.options.questions import QuestionOptions
 from bench.output.numbers import count
-from bench.perfmodel.cluster import NamedNetwork
-from bench.predictions import tables
-from bench.predictions.tables import ProblemTable
-from bench.run.options import RunOptions
-from mpiddl import stragglers
-from mpiddl.errors import ConfigurationError
+from bench.predictions.selection import Row, select_rows
+from bench.question import Experiment, Request
 
 if TYPE_CHECKING:
     from bench.curves.judging import RowJudge
+    from bench.curves.output import Output
     from bench.curves.rows import PackedRow
-    from bench.output.schema import LawRecord
     from bench.predictions.planning import Baseline
-    from bench.run.results import RunOutput
-    from mpiddl.arrays import Array
     from mpiddl.comm.mpi import MPICommunicator
 
 
-Row = tuple[ProblemTable, VariantSpec]
-GRADIENT_SECONDS = 1e-3
 ROWS_PER_WAVE = 32  # at most, so that the first of very many rows still end early
 
 
@@ -66,108 +43,6 @@ class _TrainedRow(NamedTuple):
     step_size: float
     baseline: Baseline
     under_mpi: Execution
-
-
-def _default_specs(options: RunOptions, problem: str, linear: bool) -> tuple[VariantSpec, ...]:
-    """Return a table's variants if --variant names none."""
-    if options.full:
-        return full_specs(problem, options.quick)
-    return tables.default_specs(linear, options.quick)
-
-
-def _default_steps(options: RunOptions, linear: bool) -> int:
-    if options.full:
-        return FULL_STEPS[options.quick]
-    return tables.default_steps(linear, options.quick)
-
-
-def _sharding(options: RunOptions) -> str:
-    """Return how the data are divided, in the problems that have this option."""
-    return options.sharding or ("replicated" if options.full else tables.DEFAULT_SHARDING)
-
-
-def read_sources(options: RunOptions, hosts: Sequence[Host] = ()) -> list[str | Dataset]:
-    """Return the problems of the run, if it fits into the memory of the `hosts`; rank 0."""
-    specs = options.variant_specs or _default_specs(options, DEFAULT_PROBLEMS[0], linear=True)
-    sharded = replace(options, sharding=_sharding(options))
-    return read_problems(sharded, hosts, len(specs), has_laws="laws" in options.run_parts)
-
-
-def _step_size(table: ProblemTable, specs: Sequence[VariantSpec]) -> float:
-    """Return the table's step size, or the one that its rows all set, if `bsp` learns with it."""
-    from bench.predictions.planning import share_left, table_step_size, variant_plan  # SymPy
-
-    own = {variant_plan(table, spec, grid=None).grid[0] for spec in specs if spec.own_sgd}
-    if len(own) == 1 and all(spec.has_optimizer for spec in specs):
-        (step_size,) = own
-        if share_left(table, step_size) < 1:
-            return step_size
-    return table_step_size(table, specs)
-
-
-def select_rows(
-    comm: MPICommunicator, options: RunOptions, network: NamedNetwork
-) -> tuple[list[Row], list[str]]:
-    """Return all rows, and notices about the data and about omitted variants; collective.
-
-    An unreadable file, or a requested variant that cannot run, raises on all ranks.
-    """
-    compute = GRADIENT_SECONDS if options.compute is None else options.compute
-    straggler_model = options.run_stragglers or f"lognormal:{compute!r},sigma=1"
-    compute_times = stragglers.parse(straggler_model, options.seed)
-    seconds = compute_times.model.mean
-
-    rows = list[Row]()
-    notices = list[str]()
-    omitted = dict[str, list[str]]()  # the names of variants, by the reason
-    for source in shared_sources(comm, partial(read_sources, options)):
-        if not isinstance(source, str):
-            notices += (source.description, *source.notices)
-        choose = partial(tables.problem_options, source, comm.size, options.sharding)
-        settings = from_root(comm, partial(choose, default=_sharding(options)))
-        table = ProblemTable(
-            source=source,
-            options=settings,
-            ranks=comm.size,
-            seed=options.seed,
-            network=network.network,
-            compute_times=compute_times,
-            steps=1,  # until the variants, and so their periods, are known
-            quick=options.quick,
-            device=options.device,
-        )
-        problem = table.problem()
-        require_device(comm, table.device, problem)
-
-        # Keep the variants that can run on these ranks.
-        resolve = partial(resolve_auto_density, options.variant_specs, problem, seconds)
-        requested = from_root(comm, partial(resolve, table.network))
-        specs = []
-        for spec in requested or _default_specs(options, table.name, table.is_linear):
-            try:
-                if not requested:
-                    tables.require_suitable_default(table, spec)
-                tables.require_runnable(table, spec)
-                specs.append(spec)
-            except ConfigurationError as error:
-                if requested:
-                    raise
-                omitted.setdefault(str(error), []).append(spec.name)
-
-        # All rows of a table share the number of steps and the step size.
-        steps = options.steps or _default_steps(options, table.is_linear)
-        table.steps = round_up(steps, specs)
-        if steps != table.steps:
-            notices.append(f"--steps {steps} is rounded up to whole rounds: {table.steps}")
-        table.step_size = from_root(comm, partial(_step_size, table, specs))
-        if options.full:
-            table.grid = step_size_grid(problem, options.quick)
-        rows += [(table, spec) for spec in specs]
-
-    notices += group_notices(spec for _, spec in rows)
-    for reason, names in omitted.items():
-        notices.append(f"left out: {', '.join(dict.fromkeys(names))}: {reason}")
-    return rows, [*dict.fromkeys(notices)]
 
 
 def introduction(rows: Sequence[Row]) -> list[str]:
@@ -191,18 +66,19 @@ def _waves(comm: MPICommunicator, rows: int) -> list[range]:
     return [range(start, stop) for start, stop in pairwise(limits)]
 
 
-def train_rows(runner: JobRunner, rows: Sequence[Row], results: RunOutput | None) -> None:
-    """Train, study and judge all rows; `results` is None on ranks other than 0; collective."""
+def train_rows(
+    runner: JobRunner, output: Output | None, rows: Sequence[Row], options: QuestionOptions
+) -> None:
+    """Train, study and judge all rows; `output` is None on ranks other than 0; collective."""
     comm = runner.comm
     progress = runner.progress
-    options = from_root(comm, lambda: results.options if results else None)
-    assert options is not None
+    progress.stage("training and checking", len(rows))  # names its parts in a log
 
     @cache
     def judge() -> RowJudge:
         from bench.curves.judging import RowJudge  # imports SymPy
 
-        return results if isinstance(results, RowJudge) else RowJudge(options)
+        return RowJudge(options)
 
     def check(trained: _TrainedRow) -> PackedRow:
         table, spec = rows[trained.position]
@@ -230,7 +106,7 @@ def train_rows(runner: JobRunner, rows: Sequence[Row], results: RunOutput | None
 
         progress.stage("checking rows", len(wave))
         with rank_pool(comm, check) as pool:
-            if results is None:
+            if output is None:
                 continue
             tasks = []
             for index, under_mpi in zip(wave, executions, strict=True):
@@ -241,43 +117,29 @@ def train_rows(runner: JobRunner, rows: Sequence[Row], results: RunOutput | None
                 table, _ = rows[index]
                 row = packed.unpack(table)
                 runner.outcomes[row.outcome.job.key] = row.outcome
-                results.add_row(row)
+                output.add(row)
                 progress.is_logged = False  # a log cannot erase it, so it would split the table
                 progress.advance()
                 progress.estimate()
     progress.is_logged = True
 
 
-def _plan_laws(table: ProblemTable) -> tuple[dict[str, list[LawRun]], dict[str, str]]:
-    from bench.laws.judging import plan_laws  # imports SymPy
+def prepare(request: Request) -> Experiment:
+    """Select the rows, and set up their problems; collective."""
+    options = request.options
+    rows, notices = select_rows(request.comm, options, request.network)
+    request.tables = [*dict.fromkeys(table for table, _ in rows)]
+    is_main_subject = "rates" not in options.run_parts
 
-    return plan_laws(table)
+    def all_notices(folder: Path | None) -> list[str]:
+        if folder is not None and is_main_subject:
+            return [*notices, f"rows are saved in {folder} as they finish"]
+        return notices
 
-
-def measure_laws(runner: JobRunner, table: ProblemTable, results: RunOutput | None) -> None:
-    """Measure and judge the laws on a linear problem; collective."""
-    comm = runner.comm
-    progress = runner.progress
-    planned, left_out = from_root(comm, partial(_plan_laws, table))
-
-    def judge(task: tuple[str, list[Array]]) -> LawRecord:
-        from bench.laws.judging import judge_law  # imports SymPy
-
-        name, samples = task
-        return judge_law(table, name, planned[name], samples)
-
-    if planned:
-        progress.stage("MPI runs of the laws", sum(map(len, planned.values())))
-
-    # Laws run together, and share their waiting. But one on two ranks mostly computes, and the
-    # other runs would poll for as long as it lasts.
-    tasks = []
-    for _, group in groupby(planned, key=lambda name: planned[name][-1].workers > 2):
-        names = [*group]
-        runs = [run for name in names for run in planned[name]]
-        samples = iter(run_law(comm, table, runs, progress))
-        tasks += [(name, [*islice(samples, len(planned[name]))]) for name in names]
-    laws = map_on_ranks(comm, judge, tasks)
-    if results is not None:
-        progress.clear()
-        results.add_laws(table, left_out, laws)
+    return Experiment(
+        partial(train_rows, rows=rows, options=options),
+        introduction(rows) if is_main_subject else [MEANING_OF_HOLDS],
+        all_notices,
+        trains_on_device=True,
+        stage="rows",
+    )

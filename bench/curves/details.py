@@ -1,35 +1,24 @@
 """The report's collapsible details of every variant: its figures, curves and checks."""
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
-from typing import Any
-
-import numpy as np
+from collections.abc import Iterator, Sequence
 
 from bench.curves.comparison import gap_name
+from bench.curves.variants_table import all_figures
 from bench.harness.families import DESCRIPTIONS, method_title
-from bench.output.numbers import DIVERGED_ABOVE
 from bench.output.schema import CHECK_LABELS, CheckRecord, ExponentRecord, Plot, RowRecord
-from bench.rates.section import theorems_of
-from bench.report.markup import Markup, document, element, intro, join
-from bench.report.pictures import Axes, PlotLine, legend, panel
+from bench.report.evidence import curve_plot
+from bench.report.markup import Markup, Section, element, intro, join, rate_anchor
 from bench.report.results import ResultFolder
-from bench.report.tables import all_figures, badge
+from bench.report.tables import badge
 
-LINE_STYLES = {
-    "measured": ("blue", ""),
-    "reference": ("orange", "5 2"),
-    "theory": ("ink", "3 3"),
-    "bound": ("red", "1 3"),
-}
 # status -> (symbol, CSS class)
 MARKS = {"passed": ("✓", "right"), "failed": ("✗", "wrong"), "undecided": ("?", "star")}
 # Of the other checks, those that do not apply and routine passes are omitted.
 ALWAYS_SHOWN = ("reference", "prediction", "rate", "bound", "distance", "bytes")
 
 
-def sections(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str, Markup]]:
+def sections(results: ResultFolder, with_plots: bool) -> Iterator[Section]:
     """Yield the id, title and content of one section per problem."""
     plots = {(plot.problem, plot.name): plot.series for plot in results.plots if with_plots}
     for number, problem in enumerate(results.problems, 1):
@@ -38,7 +27,7 @@ def sections(results: ResultFolder, with_plots: bool) -> Iterator[tuple[str, str
         rows.sort(key=lambda row: (row.verdict != "FAILS", row.verdict == "HOLDS"))
         gap = gap_name(results, problem)
         details = (
-            _details(row, plots.get((problem, row.name), ()), gap, results.exponents)
+            _details(row, plots.get((problem, row.name), ()), gap, results.records.get("rates", ()))
             for row in rows
         )
         yield f"checks-{number}", f"{problem}: each variant in detail", join(details)
@@ -84,25 +73,12 @@ def _check(name: str, check: CheckRecord) -> Markup:
     return element("li", label, " ", check.detail, meter)
 
 
-def curve_plot(name: str, series: Plot) -> Markup:
-    """Return the plot of a run beside its reference and prediction, with a legend."""
-    lines = []
-    for line in series.lines:
-        y = np.array(line.y, dtype=float)
-        y[np.abs(y) > DIVERGED_ABOVE] = np.nan
-        low, high = (band and np.array(band, dtype=float) for band in (line.low, line.high))
-        colour, dash = LINE_STYLES.get(line.kind, LINE_STYLES["measured"])
-        x = np.array(line.x, dtype=float)
-        lines.append(PlotLine(line.label, x, y, colour, low, high, dash))
-
-    log_y = series.log_y and any((line.y > 0).any() for line in lines)
-    axes = Axes(series.x_label, series.y_label, series.log_x, log_y)
-    return element("div", panel(lines, axes, f"{name}: {series.title}"), legend(lines))
-
-
-def unfinished_page(rows: Sequence[Mapping[str, Any]], folder: Path) -> str:
-    """Return the page of a run in progress: the verdicts so far, without plots."""
-    items = (element("li", f"{row['verdict']}: {row['name']} on {row['problem']}") for row in rows)
-    command = element("code", f"python -m mpiddl bench report {shlex.quote(str(folder))}")
-    notice = element("p", "This run has not finished. To plot the rows below, run ", command)
-    return document("mpiddl bench", element("h1", "mpiddl bench"), notice, element("ul", *items))
+def theorems_of(method: str, records: Sequence[ExponentRecord]) -> Markup:
+    """Return a paragraph that leads from a variant to its row in the table of rates."""
+    theorems = dict.fromkeys(one.theorem for one in records if one.method == method)
+    opening = "In the table of rates, this method is "
+    command = element("code", f"python -m mpiddl theory show {shlex.quote(method)}")
+    if not theorems:  # the run has not measured it
+        return element("p", opening, method, ". For its theorems, run ", command)
+    link = element("a", method, href=f"#{rate_anchor(method)}")
+    return element("p", opening, link, f", with the theorems {', '.join(theorems)}. See ", command)

@@ -17,11 +17,11 @@ from bench.harness.jobs import Execution, Job, Outcome
 from bench.harness.runner import simulate_job
 from bench.harness.targets import Target
 from bench.harness.variants import VariantSpec
+from bench.options.questions import QuestionOptions
 from bench.predictions.adapters import order_of
 from bench.predictions.planning import Baseline, baseline, plan_row, variant_plan
 from bench.predictions.study import MonteCarloSampler, VariantPlan, VariantStudy, run_study
 from bench.predictions.tables import ProblemTable
-from bench.run.options import RunOptions
 from mpiddl.errors import MpiddlError
 from mpiddl.event_log import replay_order_of
 from theory.curves.guarantees import Guarantee
@@ -48,7 +48,7 @@ def _outcome(job: Job, simulation: Execution, under_mpi: Execution, replayed: bo
 class RowJudge:
     """Plans and judges rows under the command's options. `baselines` is filled on demand."""
 
-    def __init__(self, options: RunOptions) -> None:
+    def __init__(self, options: QuestionOptions) -> None:
         self.options = options
         self.baselines: dict[ProblemTable, Baseline] = {}
         self._own_baselines: dict[tuple[ProblemTable, str], Baseline] = {}  # by optimizer

@@ -18,6 +18,7 @@ from bench.harness.jobs import Outcome
 from bench.harness.targets import Target, TargetCost, crossing, value_at
 from bench.output.numbers import DIVERGED_ABOVE
 from bench.output.schema import RowRecord, with_synonyms
+from bench.output.uncertainty import COVERAGE
 from bench.predictions import convergence
 from bench.predictions.checks import Check, Status, summary, verdict
 from bench.predictions.planning import Baseline
@@ -30,7 +31,6 @@ from mpiddl.variant.spelling import split
 from theory.common.statistics import Estimate, mean
 from theory.curves.guarantees import Guarantee
 
-COVERAGE = 0.95  # of the confidence interval of a row's final gap
 THEORY_CHECKS = ("prediction", "rate", "bound")  # every row has these, if only as skipped
 
 

@@ -8,4 +8,8 @@ runs         training until the target, and the time of a round
 formulas     that time according to theory (imports SymPy)
 judging      speed-ups, winners and verdicts (imports SymPy)
 command      the sequence on all ranks
+
+record       what is stored
+table        its cells and sentences, for `output` (the terminal) and `section` (the report)
+question     the answer
 """

@@ -14,7 +14,7 @@ from bench.fastest.setting import (
     Setting,
 )
 from bench.output.numbers import count
-from bench.run.terminal import SHARDING_DESCRIPTIONS
+from bench.predictions.tables import SHARDING_DESCRIPTIONS
 
 
 def describe(setting: Setting) -> str:

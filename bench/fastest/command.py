@@ -8,7 +8,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar, cast
 
-from bench.curves.command import read_sources
 from bench.fastest import runs
 from bench.fastest.collectives import with_fastest_collectives
 from bench.fastest.setting import (
@@ -25,12 +24,15 @@ from bench.harness.pool import rank_pool
 from bench.harness.root import from_root
 from bench.harness.runner import JobRunner
 from bench.inputs.memory import hosts_of
+from bench.options.questions import QuestionOptions
 from bench.output.console import Progress
-from bench.run.options import RunOptions
+from bench.predictions.selection import read_sources
+from bench.question import Experiment, Request
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
-    from bench.output.schema import SpeedupRecord
+    from bench.fastest.output import Output
+    from bench.fastest.record import SpeedupRecord
     from mpiddl.comm.mpi import MPICommunicator
 
 T = TypeVar("T")
@@ -101,7 +103,7 @@ def _targets(
     return best, losses[best]
 
 
-def requested_setting(comm: MPICommunicator, options: RunOptions) -> Setting | None:
+def requested_setting(comm: MPICommunicator, options: QuestionOptions) -> Setting | None:
     """Return the setting of `--only fastest` on rank 0; collective, and raises on all ranks."""
     hosts = hosts_of(comm)
     setting = None
@@ -117,15 +119,21 @@ def requested_setting(comm: MPICommunicator, options: RunOptions) -> Setting | N
     return setting
 
 
-def measure_speedups(
-    runner: JobRunner, seed: int, quick: bool, setting: Setting | None = None
-) -> list[SpeedupRecord]:
-    """Return the table on rank 0, and nothing elsewhere; collective."""
-    with rank_pool(runner.comm, _run) as pool:
-        if runner.comm.rank != 0:
-            return []
-        return speedup_table(cast(Executor, pool.map), runner.progress, seed, quick, setting)
-
-
 def _run(task: Callable[[], object]) -> object:
     return task()
+
+
+def prepare(request: Request) -> Experiment:
+    """Check the setting; collective. Only a run with --only lets the options change it."""
+    options = request.options
+    setting = requested_setting(request.comm, options) if options.only else None
+
+    def measure(runner: JobRunner, output: Output | None) -> None:
+        with rank_pool(runner.comm, _run) as pool:
+            if output is None:
+                return
+            execute = cast(Executor, pool.map)
+            records = speedup_table(execute, runner.progress, options.seed, options.quick, setting)
+        output.add(records)
+
+    return Experiment(measure)

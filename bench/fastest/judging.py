@@ -6,14 +6,14 @@ from statistics import fmean
 
 import numpy as np
 
-from bench.curves.rows import COVERAGE
 from bench.fastest.formulas import predicted_round_time
+from bench.fastest.record import SpeedupRecord
 from bench.fastest.runs import Result
 from bench.fastest.setting import BASELINE, Cluster, Method
 from bench.fastest.table import ROUND_TOLERANCE
 from bench.harness.targets import MIN_LEAD
 from bench.harness.variants import VariantSpec
-from bench.output.schema import SpeedupRecord
+from bench.output.uncertainty import COVERAGE
 from mpiddl.arrays import Array
 from theory.common.statistics import mean
 

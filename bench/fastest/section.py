@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from bench.fastest import table as fastest
+from bench.fastest import table
+from bench.fastest.record import SpeedupRecord
 from bench.output.numbers import DASH
-from bench.output.schema import SpeedupRecord, by_method
-from bench.report.markup import Markup, element, intro, join
+from bench.output.schema import by_method
+from bench.report.markup import Markup, Section, element, intro, join
 from bench.report.pictures import embed, placeholder, plot_style
+from bench.report.results import ResultFolder
 from bench.report.tables import badge, data_table, scrollable
 
 if TYPE_CHECKING:
@@ -21,25 +23,34 @@ ROW_HEIGHT = 0.27  # inches
 MARGINS = 0.8  # inches, for the titles and the caption
 
 
+def sections(results: ResultFolder, with_plots: bool) -> Iterator[Section]:
+    """Yield the section, if the folder has speed-ups."""
+    if records := results.records.get("fastest"):
+        yield "fastest", "Which method is fastest", section(records, with_plots)
+
+
 def section(records: Sequence[SpeedupRecord], with_plots: bool) -> Markup:
     """Return the explanation, the table and the picture."""
     has_verdicts = any(record.verdict for record in records)
-    names = ["method", "lr", *fastest.clusters(records)]
+    names = ["method", "lr", *table.clusters(records)]
     if has_verdicts:
         names.append("verdict")
     headers = (element("th", name, scope="col") for name in names)
     body = []
     for method, row in by_method(records).items():
-        texts: list[str | Markup] = [fastest.step_sizes(row), *map(fastest.cell, row)]
+        texts: list[str | Markup] = [table.step_sizes(row), *map(table.cell, row)]
         if has_verdicts:
-            verdict = fastest.row_verdict(row)
+            verdict = table.row_verdict(row)
             texts.append(badge(verdict) if verdict else DASH)
         title = element("th", method, element("small", row[0].name), scope="row")
         body.append(element("tr", title, *(element("td", text) for text in texts)))
-    table = data_table("Speed-ups", headers, body, "variants")
+    speedups = data_table("Speed-ups", headers, body, "variants")
 
-    parts = [*map(intro, records[0].setting.splitlines()), scrollable(table, "table of speed-ups")]
-    parts += [element("p", text) for text in (fastest.legend(records), *fastest.failures(records))]
+    parts = [
+        *map(intro, records[0].setting.splitlines()),
+        scrollable(speedups, "table of speed-ups"),
+    ]
+    parts += [element("p", text) for text in (table.legend(records), *table.failures(records))]
     if with_plots:
         with plot_style():
             parts.append(embed(draw(records, colour=placeholder), CAPTION))
@@ -55,7 +66,7 @@ def draw(records: Sequence[SpeedupRecord], colour: Callable[[str], str]) -> Figu
     from matplotlib.figure import Figure
 
     methods = [*by_method(records)]
-    clusters = fastest.clusters(records)
+    clusters = table.clusters(records)
     size = FIGURE_WIDTH, MARGINS + ROW_HEIGHT * len(methods)
     figure = Figure(figsize=size, facecolor=colour("paper"), layout="constrained")
     figure.supxlabel(CAPTION, fontsize=9, color=colour("ink"))

@@ -23,8 +23,8 @@ from bench.fastest.setting import (
 )
 from bench.harness.variants import AUTO_TOPK, step_size_grid
 from bench.inputs.dataset import Dataset
+from bench.options.questions import PART_OPTIONS, QuestionOptions
 from bench.output.numbers import count
-from bench.run.options import PART_OPTIONS, RunOptions
 from mpiddl.architecture.allreduce import group_size
 from mpiddl.architecture.shared import Shared
 from mpiddl.errors import ConfigurationError
@@ -33,7 +33,7 @@ LOSS_ROUNDING = 1e-5  # relative; a loss in float32 may sum its terms in another
 POOR_COMPRESSION = 0.75  # of the dense bytes; well above the half that fp16 leaves of float32
 
 
-def select_setting(options: RunOptions, source: str | Dataset) -> Setting:
+def select_setting(options: QuestionOptions, source: str | Dataset) -> Setting:
     """Return the setting for `source`; raise ConfigurationError if a requested row cannot run."""
     setting = default_setting(options.quick)
     setting = replace(setting, source=source, steps=options.steps or setting.steps)
@@ -68,12 +68,12 @@ def select_setting(options: RunOptions, source: str | Dataset) -> Setting:
     if source != PROBLEM:
         notices += _compression_notices(setting, options.seed)
     for flag, (field, parts) in PART_OPTIONS.items():
-        if "fastest" not in parts and getattr(options, field) != getattr(RunOptions, field):
+        if "fastest" not in parts and getattr(options, field) != getattr(QuestionOptions, field):
             notices.append(f"{flag} does not apply to this table.")
     return replace(setting, notices=tuple(notices))
 
 
-def _requested_methods(options: RunOptions) -> list[Method]:
+def _requested_methods(options: QuestionOptions) -> list[Method]:
     """Return a row for each --variant. A recipe keeps the name that was typed."""
     methods = []
     for spec in options.variant_specs:

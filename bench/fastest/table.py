@@ -5,8 +5,9 @@ from collections.abc import Sequence
 from rich.table import Table
 from rich.text import Text
 
+from bench.fastest.record import SpeedupRecord
 from bench.output.numbers import format_plain
-from bench.output.schema import SpeedupRecord, by_method
+from bench.output.schema import by_method
 from bench.output.tables import plain_table
 from mpiddl.system.inputs.errors import escaped
 from theory.common.tables import table_lines

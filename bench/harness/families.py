@@ -76,13 +76,9 @@ OWN_NAMES = {
     "power-sgd": "PowerSGD",
 }
 # Of each name in `theory.curves.laws.LAWS`.
-LAW_DESCRIPTIONS = {
-    "linear speed-up": "with n workers, gradient noise leaves n times less error",
-    "period": "how far workers drift apart in H local steps",
-    "spectral gap": "how far gossiping workers stay apart on a ring whose spectral gap is 1 - lam",
-    "delay": "how far the model lags if gradients arrive tau steps late",
-    "top-k density": "how far error feedback lags if top-k sends the fraction delta of the entries",
-}
+WHERE_THEOREMS_ARE = (
+    'Each method has three theorems. To see them, run: python -m mpiddl theory show "Local SGD"'
+)
 
 
 def method_title(name: str, method: str | None) -> str:

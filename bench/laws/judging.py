@@ -20,8 +20,8 @@ from typing import cast
 
 import numpy as np
 
+from bench.laws.record import LawRecord
 from bench.laws.runs import LawRun
-from bench.output.schema import LawRecord
 from bench.output.series import Plot, line, mean_line
 from bench.predictions.adapters import objective_of
 from bench.predictions.tables import ProblemTable

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 from theory.common.statistics import Estimate
 
+COVERAGE = 0.95  # of the confidence interval of a row's final gap
 MAX_HALF_WIDTH = 0.075  # of a precise error's 95 % interval, relative; the runs aim at 0.05
 ROUGH_MARK = "~"  # before a rough error, and before the time and bytes that follow from it
 

@@ -25,4 +25,10 @@ bounds          each cell's bound beside the library's errors
 judging         the verdicts on a row's exponents and bounds
 
 command         the sequence on all ranks
+
+The results:
+table           the cells and sentences, for `output` (the terminal) and `section` (the report)
+better_rates    the powers that are known to be better than proved
+rates_picture   the picture of the exponents; `bounds_picture` is that of the bounds
+question        the answer
 """

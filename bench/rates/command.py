@@ -16,6 +16,7 @@ from bench.harness.pool import rank_pool
 from bench.harness.root import from_root
 from bench.harness.runner import JobRunner, simulate_job
 from bench.output.schema import LEADING, ExponentRecord
+from bench.question import Experiment, Request
 from bench.rates.bound_runs import BoundMeasurement, simulate_bound_run
 from bench.rates.experiments import EXPERIMENTS, MIN_MPI_WORKERS, MPI_ROW, on_ranks
 from bench.rates.methods import MANY_WORKERS, METHODS, QUICK_METHODS, Method
@@ -29,7 +30,7 @@ from bench.rates.training import (
 if TYPE_CHECKING:
     from bench.predictions.checks import Check
     from bench.rates.judging import RowStudy
-    from bench.run.results import RunOutput
+    from bench.rates.output import Output
 
 MAX_RANKS = MANY_WORKERS + 1  # of a short run, with its server
 Result: TypeAlias = "Measurement | BoundMeasurement | dict[str, Check]"
@@ -59,9 +60,10 @@ def plan_row(method: Method, seed: int, ranks: int = 1) -> RowStudy:
     return RowStudy(method, experiments, seed)
 
 
-def measure_rates(runner: JobRunner, seed: int, quick: bool, results: RunOutput | None) -> None:
-    """Measure and judge all rows; `results` is None on ranks other than 0; collective."""
+def measure_rates(runner: JobRunner, output: Output | None, seed: int, quick: bool) -> None:
+    """Measure and judge all rows; `output` is None on ranks other than 0; collective."""
     comm = runner.comm
+    runner.progress.stage("measuring rates", 1)
     methods = [method for method in METHODS if not quick or method.name in QUICK_METHODS]
 
     # Only the first ranks make the short runs. Sharing them among more would cost more.
@@ -78,13 +80,13 @@ def measure_rates(runner: JobRunner, seed: int, quick: bool, results: RunOutput 
     under_mpi = train_under_mpi(comm, from_root(comm, lambda: planned))
 
     with rank_pool(comm, _call) as pool:
-        if results is not None:
+        if output is not None:
             finished = pool.map(task for study in studies for task in _tasks(study, short_runs))
             for study in studies:
-                results.add_rates(_judge(study, finished, short_runs, under_mpi))
+                output.add(_judge(study, finished, short_runs, under_mpi))
                 runner.progress.advance()
             runner.progress.clear()
-            results.printer.rates_legend(results.exponents)
+            output.end_table()
 
 
 def measure_without_mpi(method: Method, seed: int) -> list[ExponentRecord]:
@@ -132,3 +134,9 @@ def _judge(
     all_used_mpi = all(short_runs[base].mpi_curve is not None for base in bases)
     library_backend = "mpi" if all_used_mpi else "simulator"
     return study.judge({**under_mpi, **simulated}, bounds, reference_checks, library_backend)
+
+
+def prepare(request: Request) -> Experiment:
+    """Return the measurements, which have no input to check."""
+    options = request.options
+    return Experiment(partial(measure_rates, seed=options.seed, quick=options.quick))

@@ -19,7 +19,7 @@ from bench.output.schema import (
     ExponentRecord,
     by_method,
 )
-from bench.rates import table as rates
+from bench.rates import table
 from mpiddl.arrays import Array
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Fig
     for index, (method, row) in enumerate(rows.items()):
         left, right = _panels(figure, index, lines)
         left.set_title(method, loc="left", fontsize=9, fontweight="bold", color=colour("ink"))
-        cells = rates.by_losses(row).values()
+        cells = table.by_losses(row).values()
 
         against_steps = (_in_own_variable(record) for record in row if record.variable == "T")
         _draw_panel(left, [*against_steps], "multiple of T", colour)
@@ -65,7 +65,7 @@ def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Fig
         _draw_panel(right, in_n_and_x, f"multiple of {_n_and_x(row)}", colour)
 
     place, _ = _panels(figure, len(rows), lines, count=1)
-    _draw_legend(place, [*rates.by_losses(records)], colour)
+    _draw_legend(place, [*table.by_losses(records)], colour)
     return figure
 
 
@@ -86,8 +86,8 @@ def _panels(figure: Figure, index: int, lines: int, count: int = 2) -> tuple[Axe
 
 def _n_and_x(row: Sequence[ExponentRecord]) -> str:
     """Return what a method's second panel varies."""
-    x = rates.x_formula(row)
-    return {"1": "n", rates.SEE_NOTE: "n or x"}.get(x, f"n or {x}")
+    x = table.x_formula(row)
+    return {"1": "n", table.SEE_NOTE: "n or x"}.get(x, f"n or {x}")
 
 
 def _relative(values: Sequence[float | None]) -> Array:
@@ -96,7 +96,7 @@ def _relative(values: Sequence[float | None]) -> Array:
 
 
 def _in_own_variable(record: ExponentRecord) -> Series:
-    return Series(record, _relative(record.values), float(rates.proved_power(record)))
+    return Series(record, _relative(record.values), float(table.proved_power(record)))
 
 
 def _in_n_and_x(cell: Sequence[ExponentRecord]) -> Iterator[Series]:
@@ -105,9 +105,9 @@ def _in_n_and_x(cell: Sequence[ExponentRecord]) -> Iterator[Series]:
         if (record.term, record.variable) == (LEADING, "n"):
             yield _in_own_variable(record)
 
-    for record, power_in_x in rates.letters_of_x(cell):
+    for record, power_in_x in table.letters_of_x(cell):
         multiples = _relative(record.values) ** float(power_in_x)
-        yield Series(record, multiples, float(rates.proved_power(record) / power_in_x))
+        yield Series(record, multiples, float(table.proved_power(record) / power_in_x))
 
 
 @np.errstate(all="ignore")  # a failed run may have any errors

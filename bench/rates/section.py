@@ -1,15 +1,16 @@
 """The report's section on the table of rates."""
 
-import shlex
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, TypeAlias
-from urllib.parse import quote
 
+from bench.output.files import BOUNDS_PICTURE
 from bench.output.schema import EXPONENTIAL, ExponentRecord, by_method
-from bench.rates import bounds_picture, rates_picture
-from bench.rates import table as rates
-from bench.report.markup import Markup, element, intro, join
+from bench.rates import bounds_picture, rates_picture, table
+from bench.rates.of_variants import section as variant_rates
+from bench.report.markup import Markup, Section, element, intro, join, rate_anchor
 from bench.report.pictures import embed, placeholder, plot_style
+from bench.report.results import ResultFolder
+from bench.report.slides import light_colour
 from bench.report.tables import badge, data_table, scrollable
 
 if TYPE_CHECKING:
@@ -44,9 +45,23 @@ BOUNDS_INTRODUCTION = (
 )
 
 
+def sections(results: ResultFolder, with_plots: bool) -> Iterator[Section]:
+    """Yield the section on the table, and that on users' variants, if the folder has them."""
+    if records := results.records.get("rates"):
+        yield "rates", "Table of rates", section(records, with_plots)
+    yield from variant_rates.sections(results.records.get("variant_rates", ()), with_plots)
+
+
+def slides(results: ResultFolder) -> Iterator[tuple[str, "Figure"]]:
+    """Yield the picture of the bounds, if the folder has their curves."""
+    records = results.records.get("rates", ())
+    if bounds_picture.pictured_curves(records):
+        yield BOUNDS_PICTURE, bounds_picture.draw(records, light_colour)
+
+
 def section(records: Sequence[ExponentRecord], with_plots: bool) -> Markup:
     """Return the picture of the bounds, that of the exponents, and the table."""
-    parts = [intro(BOUNDS_INTRODUCTION)] if rates.has_cell_bounds(records) else []
+    parts = [intro(BOUNDS_INTRODUCTION)] if table.has_cell_bounds(records) else []
     if with_plots and bounds_picture.pictured_curves(records):
         parts.insert(0, _picture(bounds_picture.draw, records, bounds_picture.TITLE))
 
@@ -66,9 +81,9 @@ def _picture(draw: Draw, records: Sequence[ExponentRecord], alt: str) -> Markup:
 
 
 def _table(records: Sequence[ExponentRecord]) -> Markup:
-    classes = [*rates.by_losses(records)]
+    classes = [*table.by_losses(records)]
     titles = ["method", "verdict", *classes]
-    has_bound_column = not rates.has_cell_bounds(records)
+    has_bound_column = not table.has_cell_bounds(records)
     if has_bound_column:
         titles.append("run/bound")
 
@@ -78,12 +93,12 @@ def _table(records: Sequence[ExponentRecord]) -> Markup:
 
 
 def _notes(records: Sequence[ExponentRecord]) -> Iterator[str]:
-    yield from rates.marks_legend([*by_method(records).values()])
-    yield from rates.caveats(records)
-    yield rates.variables_legend(records)
+    yield from table.marks_legend([*by_method(records).values()])
+    yield from table.caveats(records)
+    yield table.variables_legend(records)
     if any(record.term == EXPONENTIAL for record in records):
         yield EXPONENTIAL_TERM
-    yield f"{rates.bound_legend(records)}. {rates.SAMPLING_ERROR}"
+    yield f"{table.bound_legend(records)}. {table.SAMPLING_ERROR}"
 
 
 def _introduction(records: Sequence[ExponentRecord]) -> str:
@@ -94,8 +109,8 @@ def _introduction(records: Sequence[ExponentRecord]) -> str:
     compared = f"{steps} steps" if steps else "rounds"
 
     sentences = [INTRODUCTION.format(tolerance=tolerance)]
-    if rates.is_from_library(records):
-        sentences += [SEPARATE_RUNS, rates.where_measured(records)]
+    if table.is_from_library(records):
+        sentences += [SEPARATE_RUNS, table.where_measured(records)]
         sentences.append(FROM_THE_LIBRARY.format(compared))
     else:
         sentences.append(FROM_RECURSIONS.format(compared))
@@ -103,37 +118,22 @@ def _introduction(records: Sequence[ExponentRecord]) -> str:
 
 
 def _row(row: Sequence[ExponentRecord], classes: Sequence[str], has_bound_column: bool) -> Markup:
-    reasons = (element("small", reason) for reason in rates.reasons(row))
-    name = element("th", rates.method_label(row), *reasons, scope="row")
+    reasons = (element("small", reason) for reason in table.reasons(row))
+    name = element("th", table.method_label(row), *reasons, scope="row")
 
-    cells = rates.by_losses(row)
+    cells = table.by_losses(row)
     exponents = (_cell(cells.get(losses, [])) for losses in classes)
-    texts: list[str] = [badge(rates.row_verdict(row)), *exponents]
+    texts: list[str] = [badge(table.row_verdict(row)), *exponents]
     if has_bound_column:
-        texts.append(rates.bound_text(row))
+        texts.append(table.bound_text(row))
     data = (element("td", text) for text in texts)
-    return element("tr", name, *data, id=_anchor(row[0].method))
-
-
-def _anchor(method: str) -> str:
-    return f"rate/{quote(method, errors='backslashreplace')}"
-
-
-def theorems_of(method: str, records: Sequence[ExponentRecord]) -> Markup:
-    """Return a paragraph that leads from a variant to its row in the table of rates."""
-    theorems = dict.fromkeys(one.theorem for one in records if one.method == method)
-    opening = "In the table of rates, this method is "
-    command = element("code", f"python -m mpiddl theory show {shlex.quote(method)}")
-    if not theorems:  # the run has not measured it
-        return element("p", opening, method, ". For its theorems, run ", command)
-    link = element("a", method, href=f"#{_anchor(method)}")
-    return element("p", opening, link, f", with the theorems {', '.join(theorems)}. See ", command)
+    return element("tr", name, *data, id=rate_anchor(row[0].method))
 
 
 def _cell(cell: Sequence[ExponentRecord]) -> Markup:
     """Return the name of a cell's theorem above the measured powers of each term, and its bound."""
     terms = dict.fromkeys(record.term for record in cell)
-    lines = [f"{term}: {rates.term_text(cell, term)}" for term in terms]
-    if rates.has_cell_bounds(cell):
-        lines.append(f"error/bound: {rates.bound_text(cell)}")
+    lines = [f"{term}: {table.term_text(cell, term)}" for term in terms]
+    if table.has_cell_bounds(cell):
+        lines.append(f"error/bound: {table.bound_text(cell)}")
     return join([cell[0].theorem if cell else None, *(element("small", line) for line in lines)])

@@ -47,9 +47,6 @@ WEIGHT_CAVEAT = (
 )
 SAMPLING_ERROR = "A bound is on the expectation, so a run may exceed it by its sampling error."
 SEE_NOTE = "see note"  # in place of an x that differs between the classes of losses
-WHERE_THEOREMS_ARE = (
-    'Each method has three theorems. To see them, run: python -m mpiddl theory show "Local SGD"'
-)
 POWER_FORMS: dict[Fraction, str] = {Fraction(1, 2): "√{}", Fraction(1): "{}", Fraction(2): "{}²"}
 
 

@@ -2,17 +2,21 @@
 
 from collections import Counter
 from collections.abc import Sequence
-from functools import partial
 
 import numpy as np
 
-from bench.harness.families import LAW_DESCRIPTIONS
-from bench.output.numbers import format_plain, interval, typeset
-from bench.output.schema import LawRecord, LineData, Plot, ReplayRecord, VerdictRecord
+from bench.output.numbers import DIVERGED_ABOVE, format_plain, typeset
+from bench.output.schema import LineData, Plot, ReplayRecord, VerdictRecord
 from bench.report.markup import Markup, Piece, element, figure, join
 from bench.report.pictures import DASHES, Axes, PlotLine, histogram, legend, line_style, panel
 from bench.report.tables import badge
 
+LINE_STYLES = {
+    "measured": ("blue", ""),
+    "reference": ("orange", "5 2"),
+    "theory": ("ink", "3 3"),
+    "bound": ("red", "1 3"),
+}
 MEASURED_COLOURS = ("blue", "green", "purple", "orange")
 MAX_NUMBERED = 8  # with more lines than this, only measurements are numbered
 # (column of the event log, label, colour)
@@ -25,42 +29,17 @@ HISTOGRAMS = (
 def claims(records: Sequence[VerdictRecord]) -> Markup:
     """Return one plot per series of each verdict."""
     figures = [
-        _figure(plot, verdict.outcome, typeset(verdict.claim))
+        verdict_figure(plot, verdict.outcome, typeset(verdict.claim))
         for verdict in records
         for plot in verdict.series
     ]
     return element("div", *figures, class_="pictures")
 
 
-def scaling_laws(records: Sequence[LawRecord], with_plots: bool) -> Markup:
-    """Return one figure per law, with its exponents, formula and theorem."""
-    figures = []
-    for law in records:
-        limits = interval(law.low, law.high, partial(format_plain, digits=3))
-        theory = f"theory {'≤ ' * (law.relation == '<=')}{format_plain(law.predicted, 3)}"
-        exponents = f"exponent {format_plain(law.measured, 3)} {limits}; {theory}"
-
-        formula = element(
-            "details",
-            element("summary", f"formula, and the term of {law.theorem}"),
-            *(element("p", element("code", text)) for text in (law.formula, law.term)),
-            class_="row",
-        )
-        description = element("p", typeset(LAW_DESCRIPTIONS.get(law.law, "")))
-        reason = element("p", law.reason, class_="wrong") if law.reason else None
-
-        figures += [
-            _figure(
-                plot, law.verdict, exponents, description, reason, formula, with_plot=with_plots
-            )
-            for plot in law.series
-        ]
-    return element("div", *figures, class_="pictures")
-
-
-def _figure(
+def verdict_figure(
     series: Plot, outcome: str, subtitle: str, *notes: Piece, with_plot: bool = True
 ) -> Markup:
+    """Return a plot against theory, below its title and verdict."""
     lines = _plot_lines(series.lines)
     axes = Axes(typeset(series.x_label), typeset(series.y_label), series.log_x, series.log_y)
     alt = f"{series.title}: {', '.join(line.label for line in lines)}; {outcome}"
@@ -121,3 +100,19 @@ def _histograms(replay: ReplayRecord) -> Markup:
         plots.append(histogram(values, axes, alt, colour))
     pair = element("div", *plots, class_="pair")
     return figure(replay.variant, pair, "; ".join(caption) or "no reads were recorded")
+
+
+def curve_plot(name: str, series: Plot) -> Markup:
+    """Return the plot of a run beside its reference and prediction, with a legend."""
+    lines = []
+    for line in series.lines:
+        y = np.array(line.y, dtype=float)
+        y[np.abs(y) > DIVERGED_ABOVE] = np.nan
+        low, high = (band and np.array(band, dtype=float) for band in (line.low, line.high))
+        colour, dash = LINE_STYLES.get(line.kind, LINE_STYLES["measured"])
+        x = np.array(line.x, dtype=float)
+        lines.append(PlotLine(line.label, x, y, colour, low, high, dash))
+
+    log_y = series.log_y and any((line.y > 0).any() for line in lines)
+    axes = Axes(series.x_label, series.y_label, series.log_x, log_y)
+    return element("div", panel(lines, axes, f"{name}: {series.title}"), legend(lines))

@@ -1,9 +1,11 @@
 """A small HTML builder that escapes everything except `Markup`."""
 
-from collections.abc import Iterable
+import shlex
+from collections.abc import Iterable, Mapping, Sequence
 from html import escape
 from pathlib import Path
-from typing import TypeAlias
+from typing import Any, TypeAlias
+from urllib.parse import quote
 
 
 class Markup(str):
@@ -15,6 +17,9 @@ class Markup(str):
 Piece: TypeAlias = str | None
 STYLE = (Path(__file__).parent / "style.css").read_text("utf-8")
 VOID = frozenset({"br", "img", "link", "meta"})  # elements without a closing tag
+
+
+Section = tuple[str, str, Markup]  # its HTML id, its title and its content
 
 
 def join(pieces: Iterable[Piece]) -> Markup:
@@ -60,3 +65,16 @@ def intro(*content: Piece) -> Markup:
 def figure(title: Piece, content: Piece, *caption: Piece) -> Markup:
     """Return a figure with a title above `content` and a caption below it."""
     return element("figure", element("h4", title), content, element("figcaption", *caption))
+
+
+def unfinished_page(rows: Sequence[Mapping[str, Any]], folder: Path) -> str:
+    """Return the page of a run in progress: the verdicts so far, without plots."""
+    items = (element("li", f"{row['verdict']}: {row['name']} on {row['problem']}") for row in rows)
+    command = element("code", f"python -m mpiddl bench report {shlex.quote(str(folder))}")
+    notice = element("p", "This run has not finished. To plot the rows below, run ", command)
+    return document("mpiddl bench", element("h1", "mpiddl bench"), notice, element("ul", *items))
+
+
+def rate_anchor(method: str) -> str:
+    """Return the id of a method's row in the table of rates, to which other sections link."""
+    return f"rate/{quote(method, errors='backslashreplace')}"

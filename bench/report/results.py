@@ -4,6 +4,7 @@ A missing or invalid file raises an error that names it.
 """
 
 import json
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
@@ -11,22 +12,16 @@ from typing import Any, TypeVar
 from bench.harness.timelines.bars import Timeline
 from bench.output.migrate import upgrade
 from bench.output.schema import (
-    BoundRecord,
     CellRecord,
     CurveRecord,
-    ExponentRecord,
-    LawRecord,
     MachineRecord,
     PlotRecord,
     ProblemSettings,
     ReplayRecord,
     RowRecord,
-    SpeedupRecord,
     VerdictRecord,
     build,
 )
-from bench.rates.of_variants.table import VARIANT_RATES_FILE, VariantRates
-from bench.schedules.table import ScheduleRecord
 from mpiddl.errors import ConfigurationError
 
 T = TypeVar("T")
@@ -44,18 +39,7 @@ class ResultFolder:
     cells: list[CellRecord] = field(default_factory=list)
     timelines: list[Timeline] = field(default_factory=list)
     plots: list[PlotRecord] = field(default_factory=list)
-    laws: list[LawRecord] = field(default_factory=list)
-    bounds: list[BoundRecord] = field(default_factory=list)
-    rates: list[ExponentRecord] = field(default_factory=list)
-    schedules: list[ScheduleRecord] = field(default_factory=list)
-    speedups: list[SpeedupRecord] = field(default_factory=list)
-    convex_rates: list[ExponentRecord] = field(default_factory=list)
-    variant_rates: list[VariantRates] = field(default_factory=list)
-
-    @property
-    def exponents(self) -> list[ExponentRecord]:
-        """The table of rates, with all classes of losses."""
-        return [*self.rates, *self.convex_rates]
+    records: Mapping[str, list[Any]] = field(default_factory=dict)  # by question
 
     @property
     def problems(self) -> list[str]:
@@ -67,33 +51,21 @@ class ResultFolder:
         return self.machine.run.problems.get(problem, ProblemSettings())
 
 
-def read(folder: Path) -> ResultFolder:
-    """Read the results in `folder`."""
+def read_common(folder: Path) -> ResultFolder:
+    """Read the results in `folder`, without the `records` of the questions."""
     replays = sorted((folder / "replays").glob("*.json"))
     return ResultFolder(
         machine=build(MachineRecord, _load(folder / "machine.json"), str(folder / "machine.json")),
-        rows=_records(RowRecord, folder / "table.json"),
-        curves=_records(CurveRecord, folder / "curves.json"),
-        verdicts=_records(VerdictRecord, folder / "verdicts.json"),
+        rows=read_records(RowRecord, folder / "table.json"),
+        curves=read_records(CurveRecord, folder / "curves.json"),
+        verdicts=read_records(VerdictRecord, folder / "verdicts.json"),
         replays=[
             build(ReplayRecord, upgrade("replay", _load(path)), str(path)) for path in replays
         ],
-        cells=_records(CellRecord, folder / "cells.json", optional=True),
-        timelines=_records(Timeline, folder / "timelines.json", optional=True),
-        plots=_records(PlotRecord, folder / "plots.json", optional=True),
-        laws=_records(LawRecord, folder / "laws.json", optional=True),
-        bounds=_records(BoundRecord, folder / "bounds.json", optional=True),
-        rates=_records(ExponentRecord, folder / "rates.json", optional=True),
-        schedules=_records(ScheduleRecord, folder / "schedules.json", optional=True),
-        speedups=_records(SpeedupRecord, folder / "fastest.json", optional=True),
-        convex_rates=_records(ExponentRecord, folder / "convex_rates.json", optional=True),
-        variant_rates=read_variant_rates(folder),
+        cells=read_records(CellRecord, folder / "cells.json", optional=True),
+        timelines=read_records(Timeline, folder / "timelines.json", optional=True),
+        plots=read_records(PlotRecord, folder / "plots.json", optional=True),
     )
-
-
-def read_variant_rates(folder: Path) -> list[VariantRates]:
-    """Read the rates of users' variants, which a folder may hold with or without other results."""
-    return _records(VariantRates, folder / VARIANT_RATES_FILE, optional=True)
 
 
 def _load(path: Path) -> Any:
@@ -108,7 +80,8 @@ def _load(path: Path) -> Any:
         raise ConfigurationError(f"{path} is not valid JSON ({error}): run bench again") from None
 
 
-def _records(kind: type[T], path: Path, optional: bool = False) -> list[T]:
+def read_records(kind: type[T], path: Path, optional: bool = False) -> list[T]:
+    """Read a file that holds a list of records; an `optional` one may be missing."""
     entries = [] if optional and not path.exists() else upgrade(path.stem, _load(path))
     if not isinstance(entries, list):
         raise ConfigurationError(f"{path} is not a JSON list: run bench again")

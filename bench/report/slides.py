@@ -4,33 +4,19 @@ from __future__ import annotations
 
 import re
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable
 from io import StringIO
-from itertools import count
-from math import ceil
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
-from bench.curves.comparison import PALETTE, MeanCurve, gap_name, mean_curves, positive_values
-from bench.harness.families import FAMILIES, method_and_variant
-from bench.output.files import BOUNDS_PICTURE, CURVES_PICTURE, PICTURE_CREATOR
-from bench.rates import bounds_picture
+from bench.output.files import PICTURE_CREATOR
 from bench.report.markup import STYLE
-from bench.report.pictures import RC_PARAMS, line_style, plot_style
-from bench.report.results import ResultFolder
-from mpiddl.system.inputs.errors import escaped
+from bench.report.pictures import RC_PARAMS, plot_style
 
 if TYPE_CHECKING:
-    from matplotlib.axes import Axes
     from matplotlib.figure import Figure
 
-PANEL_SIZE = 6.4, 3.5  # inches
-TITLE_HEIGHT = 0.9  # inches, as is the next
-LABEL_HEIGHT = 0.55
-LEGEND_ENTRIES = 1 + len(PALETTE)  # a panel with more is taller
 # A user's names may have dollar signs, which are no formulas.
 SETTINGS: dict[Any, Any] = RC_PARAMS | {"font.size": 11.0, "text.parse_math": False}
-
-Group: TypeAlias = tuple[str, Sequence[MeanCurve]]  # the title and the curves of a panel
 
 
 def light_colour(name: str) -> str:
@@ -39,90 +25,14 @@ def light_colour(name: str) -> str:
     return str(light)
 
 
-def pictures(results: ResultFolder) -> dict[str, str]:
-    """Return the SVG documents by file name, for those that the results have the data of."""
+def pictures(figures: Iterable[tuple[str, Figure]]) -> dict[str, str]:
+    """Return the SVG documents by file name. `figures` must be lazy, to be drawn in this style."""
     # The viewer draws the text, so it does not matter which letters Matplotlib's font lacks.
     with plot_style(SETTINGS), warnings.catch_warnings(action="ignore", category=UserWarning):
-        return {name: _svg(figure) for name, figure in _figures(results)}
-
-
-def _figures(results: ResultFolder) -> Iterator[tuple[str, Figure]]:
-    for problem in results.problems[:1]:
-        curves = [one for one in mean_curves(results, problem) if positive_values([one.y]).size]
-        if curves:
-            groups = [("", curves)] if results.machine.run.has_given_variants else _families(curves)
-            yield CURVES_PICTURE, _draw_curves(groups, problem, gap_name(results, problem))
-    if bounds_picture.pictured_curves(results.exponents):
-        yield BOUNDS_PICTURE, bounds_picture.draw(results.exponents, light_colour)
+        return {name: _svg(figure) for name, figure in figures}
 
 
 def _svg(figure: Figure) -> str:
     buffer = StringIO()
     figure.savefig(buffer, format="svg", metadata={"Date": None, "Creator": PICTURE_CREATOR})
     return buffer.getvalue()
-
-
-def _families(curves: Sequence[MeanCurve]) -> list[Group]:
-    """Return a panel's title and curves for each family, with BSP in all of them."""
-    bsp = [curve for curve in curves if curve.row.name == "bsp"]
-    groups: list[Group] = []
-    for family in FAMILIES:
-        members = [one for one in curves if one.family == family and one.row.name != "bsp"]
-        for first in range(0, len(members), len(PALETTE)):
-            groups.append((family, bsp + members[first : first + len(PALETTE)]))
-    return groups or [(FAMILIES[0], bsp)]
-
-
-def _draw_curves(groups: Sequence[Group], problem: str, error_name: str) -> Figure:
-    """Return the loss against the steps, with a panel for each group."""
-    from matplotlib.figure import Figure
-
-    columns = min(len(groups), 2)
-    rows = ceil(len(groups) / columns)
-    width, height = PANEL_SIZE
-    height *= max(1, max(len(curves) for _, curves in groups) / LEGEND_ENTRIES)
-    figure = Figure(figsize=(columns * width, rows * height + TITLE_HEIGHT))
-    figure.subplots_adjust(
-        left=0.14 / columns,
-        right=0.98,
-        bottom=LABEL_HEIGHT / figure.get_figheight(),
-        top=1 - TITLE_HEIGHT / figure.get_figheight(),
-        hspace=0.35,
-    )
-
-    for number, (title, curves) in enumerate(groups, 1):
-        axes = figure.add_subplot(rows, columns, number, xlabel="steps", ylabel=error_name)
-        axes.set_title(title, loc="left", weight="bold", fontsize=11)
-        _draw_panel(axes, curves)
-
-    has_predictions = any(curve.predicted is not None for _, curves in groups for curve in curves)
-    key = ": measured (thin) and predicted (pale)" if has_predictions else ""
-    figure.suptitle(escaped(problem) + key, weight="bold")
-    return figure
-
-
-def _draw_panel(axes: Axes, curves: Sequence[MeanCurve]) -> None:
-    from matplotlib.ticker import LogLocator
-
-    styles = (line_style(PALETTE, index) for index in count())
-    has_predictions = any(curve.predicted is not None for curve in curves)
-    for curve in curves:
-        steps = curve.x["step"]
-        name, dash = ("ink", "") if curve.row.name == "bsp" else next(styles)
-        colour = light_colour(name)
-        label = escaped(method_and_variant(curve.row))
-        if curve.predicted is not None:
-            axes.plot(steps, curve.predicted, color=colour, linewidth=5, alpha=0.22)
-        elif has_predictions:
-            label += " (not predicted)"
-        (line,) = axes.plot(steps, curve.y, color=colour, linewidth=1.2, label=label, zorder=3)
-        line.set_dashes([float(length) for length in dash.split()])
-
-    axes.set_yscale("log", nonpositive="mask")
-    low, high = axes.get_ylim()
-    if high < 100 * low:  # the axis may hold fewer than two powers of ten
-        axes.yaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
-    axes.yaxis.set_major_formatter("{x:g}")
-    axes.yaxis.set_minor_formatter("")
-    axes.spines[["top", "right"]].set_visible(False)
-    axes.legend(loc="best", edgecolor="none", fontsize=8)

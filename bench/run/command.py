@@ -5,8 +5,6 @@ Every rank executes it. Only rank 0 has a console, so only it prints and saves.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -14,17 +12,8 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from bench.claims import ClaimBudget, claims, verdicts
-from bench.curves.command import (
-    Row,
-    introduction,
-    measure_laws,
-    select_rows,
-    train_rows,
-)
-from bench.fastest.command import measure_speedups, requested_setting
 from bench.harness import variants
 from bench.harness.device import require_device
-from bench.harness.families import MEANING_OF_HOLDS
 from bench.harness.header import peak_memory_mb, print_header
 from bench.harness.jobs import Job, validate_jobs
 from bench.harness.network import on_hosts, resolve_network
@@ -32,19 +21,14 @@ from bench.harness.pool import rank_pool
 from bench.harness.root import communicator, exclusive_folder, from_root
 from bench.harness.runner import JobRunner
 from bench.harness.timelines import timelines
-from bench.harness.variants import DEFAULT_PROBLEMS
 from bench.options import FolderOptions
 from bench.output.console import Progress, open_console
 from bench.output.files import new_folder
 from bench.perfmodel.cluster import NamedNetwork
-from bench.predictions.tables import ProblemTable
-from bench.rates.command import measure_rates
+from bench.question import Experiment, Request
 from bench.run.options import RunOptions
+from bench.run.questions import prepare
 from bench.run.replacing import check_run_folder
-from bench.schedules.command import measure_schedules
-from mpiddl.errors import ConfigurationError
-from mpiddl_extras.rules.commands.bounds import command as bounds
-from mpiddl_extras.rules.commands.bounds.setting import PROBLEM
 
 if TYPE_CHECKING:
     from bench.compare.cells.runs import CellSweep
@@ -120,59 +104,35 @@ def _draw(drawing: Drawing) -> Markup:
     return drawing()
 
 
-@contextmanager
-def _part(name: str, runner: JobRunner, results: RunOutput | None) -> Iterator[None]:
-    """Put a part of the run between its question and its answer, and record how long it takes."""
-    if results is not None:
-        results.ask(name)
+def _ask(name: str, experiment: Experiment, runner: JobRunner, results: RunOutput | None) -> None:
+    """Put an experiment between its question and its answer, and time it; collective."""
+    output = None if results is None else results.ask(name)
 
     began = perf_counter()
-    yield
-    stage = "rows" if name == "curves" else name  # its key in machine.json
-    runner.seconds[stage] = perf_counter() - began
+    experiment.measure(runner, output)
+    runner.seconds[experiment.stage or name] = perf_counter() - began
 
     runner.progress.clear()
     if results is not None:
         results.answer(name)
 
 
-def _law_tables(
-    comm: MPICommunicator, options: RunOptions, network: NamedNetwork, rows: list[Row]
-) -> list[ProblemTable]:
-    """Return the linear problems of `rows`, or of the rows that are left out; collective."""
-    if not rows:
-        rows, _ = select_rows(comm, replace(options, variant_specs=()), network)
-    tables = [*dict.fromkeys(table for table, _ in rows if table.is_linear)]
-    if not tables and "laws" in options.only:
-        raise ConfigurationError(
-            f"the laws are measured on linear models: use --problem {PROBLEM}, or a data file"
-        )
-    return tables
-
-
 def _run_parts(
     comm: MPICommunicator, options: RunOptions, network: NamedNetwork, budget: ClaimBudget
 ) -> int:
     """Make the tables and test the claims; return the exit code on rank 0."""
-    parts = options.run_parts
-    trains_rows = "curves" in parts
-
     # Check all input before any training.
-    rows, notices = select_rows(comm, options, network) if trains_rows else ([], [])
-    law_tables = _law_tables(comm, options, network, rows) if "laws" in parts else []
-    speedup_setting = requested_setting(comm, options) if "fastest" in options.only else None
+    request = Request(comm, options, network)
+    experiments = {name: prepare(name, request) for name in options.run_parts}
     cell_runs = _plan_cells(options, network)
     claim_jobs = _claim_jobs(options, budget)
 
-    opening = [MEANING_OF_HOLDS] if trains_rows else []
-    is_about_rows = trains_rows and "rates" not in parts
-    if is_about_rows:
-        opening = introduction(rows)
+    trains_on_device = any(one.trains_on_device for one in experiments.values())
     console, machine = print_header(
         comm,
-        device=options.device if trains_rows else None,
-        introduction=opening,
-        verbose=options.verbose and trains_rows,
+        device=options.device if trains_on_device else None,
+        introduction=[line for one in experiments.values() for line in one.introduction],
+        verbose=options.verbose and trains_on_device,
     )
     options = with_folder(comm, options, console)
 
@@ -181,47 +141,15 @@ def _run_parts(
         from bench.run.results import RunOutput
 
         results = RunOutput(options, console, machine, network)
-        if options.out is not None and is_about_rows:
-            notices.append(f"rows are saved in {options.out} as they finish")
-        for notice in notices:
-            results.printer.text(notice)
+        for experiment in experiments.values():
+            for notice in experiment.notices(options.out):
+                results.printer.text(notice)
 
     with results.progress if results else Progress(None) as progress:
         progress.prints_lines = False  # a log gets one line for each wait
         runner = JobRunner(comm, progress)
-        for part in parts:  # either of these two may come first
-            if part == "curves":
-                with _part(part, runner, results):
-                    progress.stage("training and checking", len(rows))  # names its parts in a log
-                    train_rows(runner, rows, results)
-            elif part == "rates":
-                with _part(part, runner, results):
-                    progress.stage("measuring rates", 1)
-                    measure_rates(runner, options.seed, options.quick, results)
-
-        if "laws" in parts:
-            with _part("laws", runner, results):
-                for table in law_tables:
-                    measure_laws(runner, table, results)
-                if results is not None and not law_tables:
-                    results.printer.text("The scaling laws are for linear models only.")
-
-        if "fastest" in parts:
-            with _part("fastest", runner, results):
-                speedups = measure_speedups(runner, options.seed, options.quick, speedup_setting)
-                if results is not None:
-                    results.add_speedups(speedups)
-
-        if "schedules" in parts:
-            with _part("schedules", runner, results):
-                step_times = measure_schedules(runner, options.quick)
-                if results is not None:
-                    results.add_schedules(step_times)
-
-        has_problem = PROBLEM in (options.problems or DEFAULT_PROBLEMS)
-        if "bounds" in parts and (has_problem or options.only):
-            with _part("bounds", runner, results):
-                bounds.check_bounds(runner, options.seed, results)
+        for name, experiment in experiments.items():
+            _ask(name, experiment, runner, results)
 
         progress.prints_lines = True  # the tables have ended
         if cell_runs is not None:
@@ -243,7 +171,7 @@ def _run_parts(
 
 
 def run(options: RunOptions) -> None:
-    """Run the variants, laws, bounds, rates and claims; collective.
+    """Ask the questions, and test the claims; collective.
 
     Invalid input raises on all ranks before training. Rank 0 exits with code 1 if a row or a claim
     fails.

@@ -2,14 +2,12 @@
 
 import argparse
 from argparse import ArgumentParser as Parser
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Self
 
 from bench.harness.variants import DEFAULT_PROBLEMS, FULL_STEPS, VariantSpec
-from bench.options import FolderOptions
-from bench.options.data import DataOptions, add_data_options
+from bench.options.data import add_data_options
 from bench.options.flags import (
     add_grid,
     add_int,
@@ -21,6 +19,7 @@ from bench.options.flags import (
     add_stragglers,
     add_target,
 )
+from bench.options.questions import PART_OPTIONS, QuestionOptions
 from bench.options.values import (
     MAX_SEEDS,
     arg_type,
@@ -28,51 +27,15 @@ from bench.options.values import (
     parse_nonnegative,
     variant_or_plugin,
 )
+from bench.run import questions
 from mpiddl.problems import problems
 from mpiddl.registry import unknown_message
 from mpiddl.system.validation import MAX_SIMULATED_RANKS
 
-RUN_PARTS = ("rates", "curves", "laws", "fastest", "schedules", "bounds")  # as --only orders them
-DEFAULT_PARTS = ("curves", "rates", *RUN_PARTS[2:])  # without --only, the easiest table comes first
-
-# The options that only some parts of the default run read: the field, and those parts.
-PART_OPTIONS = {
-    "--variant": ("variant_specs", ("curves", "fastest")),
-    "--problem": ("problems", ("curves", "laws", "fastest")),
-    "--sharding": ("sharding", ("curves", "laws", "fastest")),
-    "--steps": ("steps", ("curves", "fastest")),
-    "--grid": ("grid", ("curves", "fastest")),
-    "--device": ("device", ("curves",)),
-    "--network": ("network", ("curves",)),
-    "--compute": ("compute", ("curves",)),
-    "--stragglers": ("run_stragglers", ("curves",)),
-    "--target": ("target", ("curves",)),
-}
-
 
 @dataclass(frozen=True)
-class RunOptions(DataOptions, FolderOptions):
-    """The options of `run`. Each problem has its own table."""
-
-    only: tuple[str, ...] = ()  # the parts to run
-    variant_specs: tuple[VariantSpec, ...] = ()
-    # `variant_specs` by the text that was typed, which alone tells a recipe from its variant.
-    typed_variants: Mapping[str, VariantSpec] = field(default_factory=dict, compare=False)
-    device: str = "cpu"
-    simulated_workers: int | None = None
-    steps: int | None = None  # gradients per worker
-    grid: tuple[float, ...] | None = None  # step sizes to try
-    seed: int = 0
-    seeds: int = 8  # repetitions of each claim
-    speedup_seeds: int | None = None  # --seeds as given, since `--only fastest` has its own default
-    network: str = "10gbe"  # a name, ALPHA,BETA, a file or "measured"
-    compute: float | None = None  # simulated seconds per gradient
-    run_stragglers: str | None = None
-    target: float | None = None  # the f - f* to reach
-    claims: tuple[str, ...] | None = None  # None selects all, and () none
-    full: bool = False
-    quick: bool = False
-    verbose: bool = True  # whether to print every table and column
+class RunOptions(QuestionOptions):
+    """The options of `run`."""
 
     @staticmethod
     def add_arguments(parser: Parser) -> None:
@@ -87,7 +50,8 @@ class RunOptions(DataOptions, FolderOptions):
 
         add = parser.add_argument
         add("--only", type=_run_parts, action="extend", default=[], metavar="PART,..",
-            help=f"run only these tables: {', '.join(RUN_PARTS)}. The last four need no mpirun. "
+            help=f"run only these tables: {', '.join(questions.NAMES)}. bounds runs only if it is "
+            "named here. fastest, schedules and bounds need no mpirun. "
             "rates alone measures your own --variant, with --workers and --steps, 2048 by default. "
             "fastest takes --variant, --problem, --sharding, --steps, --grid and --seeds; its "
             "defaults are digits_mlp, iid and 16 steps")  # fmt: skip
@@ -157,7 +121,7 @@ class RunOptions(DataOptions, FolderOptions):
         values.setdefault("claims", None if values["full"] else ())
         values["save"] = True
         values["verbose"] |= bool(values["variant_specs"] or values["full"])
-        values["only"] = tuple(part for part in RUN_PARTS if part in values["only"])
+        values["only"] = tuple(part for part in questions.ORDER_WITH_ONLY if part in values["only"])
         if values["only"]:
             _reject_options_of_other_parts(parser, values)
         _reject_ineffective_options(parser, values)
@@ -173,7 +137,7 @@ class RunOptions(DataOptions, FolderOptions):
             return self.only
         if self.variant_specs or self.full:
             return ("curves",)
-        return ("curves", "laws", "bounds") if self.problems else DEFAULT_PARTS
+        return questions.ABOUT_PROBLEMS if self.problems else questions.DEFAULT
 
     @property
     def compares_cells(self) -> bool:
@@ -184,13 +148,6 @@ class RunOptions(DataOptions, FolderOptions):
     def measures_variants(self) -> bool:
         """Whether the run measures the rates of a user's variants, in place of the table's rows."""
         return self.only == ("rates",) and bool(self.variant_specs)
-
-    @property
-    def claim_names(self) -> tuple[str, ...]:
-        """The names of the claims to test."""
-        from bench.claims import claims  # deferred: only `run` needs the claims
-
-        return tuple(claims) if self.claims is None else self.claims
 
 
 def _text_and_variant(text: str) -> tuple[str, VariantSpec]:
@@ -209,8 +166,8 @@ def _claims(text: str) -> tuple[str, ...] | None:
 
 def _run_parts(text: str) -> tuple[str, ...]:
     for name in parse_names(text):
-        if name not in RUN_PARTS:
-            raise argparse.ArgumentTypeError(unknown_message("part", name, RUN_PARTS))
+        if name not in questions.NAMES:
+            raise argparse.ArgumentTypeError(unknown_message("part", name, questions.NAMES))
     return parse_names(text)
 
 

@@ -12,41 +12,25 @@ from bench.output.ownership import (
     require_own,
 )
 from bench.run.options import RunOptions
+from bench.run.questions import all_questions
 from mpiddl.errors import ConfigurationError
 
-EXPONENTS = json_keys("method theorem term variable predicted")
-RESULT_FILES = {  # that every run replaces or removes
+RESULT_FILES = {  # that every run replaces or removes, besides those of the questions
     "report.html": RUN_REPORT,
     "machine.json": json_keys("mpiddl mpi4py ranks"),
-    "table.json": json_keys("problem variant servers gap_low bytes_formula"),
-    "curves.json": json_keys("variant problem chosen clock"),
-    "plots.json": json_keys("problem name series"),
     "verdicts.json": json_keys("claim theorem outcome"),
     "timelines.json": json_keys("schedule sizes workers"),
-    "laws.json": json_keys("law verdict predicted"),
-    "bounds.json": json_keys("rule verdict isolated"),
-    "rates.json": EXPONENTS,
-    "convex_rates.json": EXPONENTS,
-    "schedules.json": json_keys("model method predicted intensity"),
-    "fastest.json": json_keys("method variant cluster speedups"),
     "replays/*.json": json_keys("format variant problem servers gradient_seconds"),
 }
 # Other commands' results, which the report includes.
 REPORTED_FILES = {"cells.json": CELL_FILES["cells.json"], "variant_rates.json": VARIANT_RATES}
-PART_FILES = {
-    "curves": "table.json",
-    "rates": "rates.json",
-    "laws": "laws.json",
-    "fastest": "fastest.json",
-    "schedules": "schedules.json",
-    "bounds": "bounds.json",
-    "claims": "verdicts.json",
-}
 
 
 def check_run_folder(folder: Path, options: RunOptions) -> None:
     """Raise ConfigurationError if this run would remove anything that it does not make anew."""
-    check_folder(folder, RESULT_FILES | (CELL_FILES if options.compares_cells else {}))
+    questions = all_questions()
+    files = {name: kind for one in questions.values() for name, kind in one.files.items()}
+    check_folder(folder, RESULT_FILES | files | (CELL_FILES if options.compares_cells else {}))
     require_own(folder, REPORTED_FILES)
     if (replays := folder / "replays").is_file() and not replays.is_symlink():
         raise ConfigurationError(f"{replays} is a file: move it, or choose another folder")
@@ -54,7 +38,9 @@ def check_run_folder(folder: Path, options: RunOptions) -> None:
     parts = set(options.run_parts)
     if options.claim_names:
         parts.add("claims")
-    present = [part for part, name in PART_FILES.items() if has_content(folder / name)]
+    main_files = {name: next(iter(one.files)) for name, one in questions.items()}
+    main_files["claims"] = "verdicts.json"
+    present = [part for part, name in main_files.items() if has_content(folder / name)]
     if others := [part for part in present if part not in parts]:
         raise ConfigurationError(
             f"{folder} has results of {', '.join(others)}, which this run would remove: choose "

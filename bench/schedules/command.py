@@ -6,10 +6,12 @@ from typing import TYPE_CHECKING
 
 from bench.harness.pool import map_on_ranks
 from bench.harness.runner import JobRunner
+from bench.question import Experiment, Request
 from mpiddl.comm.simulated import Network
 
 if TYPE_CHECKING:
     from bench.schedules.methods import Setting
+    from bench.schedules.output import Output
     from bench.schedules.table import ScheduleRecord
 
 WORKERS = 4  # the messages to simulate grow with the square of this
@@ -33,8 +35,15 @@ def _simulate(task: tuple[str, Setting]) -> ScheduleRecord:
     return simulate_method(*task)
 
 
-def measure_schedules(runner: JobRunner, quick: bool) -> list[ScheduleRecord]:
-    """Return the records on rank 0, and nothing elsewhere; collective."""
-    runner.progress.stage("simulating schedules", 1)
-    tasks = simulations(QUICK_WORKERS if quick else WORKERS) if runner.comm.rank == 0 else []
-    return map_on_ranks(runner.comm, _simulate, tasks)
+def prepare(request: Request) -> Experiment:
+    """Return the simulations, which have no input to check."""
+    workers = QUICK_WORKERS if request.options.quick else WORKERS
+
+    def measure(runner: JobRunner, output: Output | None) -> None:
+        runner.progress.stage("simulating schedules", 1)
+        tasks = [] if output is None else simulations(workers)
+        records = map_on_ranks(runner.comm, _simulate, tasks)
+        if output is not None:
+            output.add(records)
+
+    return Experiment(measure)

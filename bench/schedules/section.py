@@ -1,10 +1,11 @@
 """The report's section on the seven methods: their table, and a timeline of each."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from bench.harness.timelines.bars import Timeline
 from bench.report import timelines
-from bench.report.markup import Markup, element, intro, join
+from bench.report.markup import Markup, Section, element, intro, join
+from bench.report.results import ResultFolder
 from bench.report.tables import badge, data_table, scrollable
 from bench.schedules.table import HEADERS, ScheduleRecord, explanation, failures, tables_by_model
 
@@ -16,6 +17,12 @@ INTRODUCTION = (
     "stay. A method holds only if it also ends at the model of synchronous SGD. The timelines show "
     "two steps of one worker."
 )
+
+
+def sections(results: ResultFolder, with_plots: bool) -> Iterator[Section]:
+    """Yield the section, if the folder has step times. Its timelines need no Matplotlib."""
+    if records := results.records.get("schedules"):
+        yield "seven-methods", "Overlap", section(records)
 
 
 def section(records: Sequence[ScheduleRecord]) -> Markup:

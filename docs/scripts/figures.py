@@ -1,4 +1,7 @@
-"""Draw the manual's pictures from the result folder of a default bench run, and the simulator."""
+"""Draw the manual's pictures from the result folder of a default bench run, and the simulator.
+
+bounds.png needs a run whose --only names both curves and bounds.
+"""
 
 from __future__ import annotations
 
@@ -12,12 +15,12 @@ from matplotlib.lines import Line2D
 from matplotlib.ticker import EngFormatter
 
 import mpiddl
+from bench.bounds.record import BoundRecord
 from bench.curves.comparison import X_AXES, MeanCurve, mean_curves
 from bench.harness.families import FAMILIES, method_and_variant
-from bench.output.schema import BoundRecord
 from bench.rates import bounds_picture, rates_picture
-from bench.report.results import read
 from bench.report.slides import light_colour
+from bench.run.report import read
 from mpiddl.arrays import Array
 from mpiddl.rules.survey import local_sgd
 from mpiddl_extras.rules.api import analyse_rule
@@ -258,13 +261,15 @@ def main() -> None:
     if missing := FRONT_PAGE.keys() - curves.keys():
         parser.error(f"no {PROBLEM} rows for {', '.join(sorted(missing))}: {remedy}")
     draw_prediction(curves).savefig(options.out / "prediction.png", dpi=110)
-    if BOUND_TITLES.keys() <= {record.rule for record in results.bounds if record.series}:
-        draw_bounds(results.bounds).savefig(options.out / "bounds.png", dpi=120)
-    if results.exponents:
-        picture = rates_picture.draw(results.exponents, light_colour)
+    if BOUND_TITLES.keys() <= {
+        record.rule for record in results.records["bounds"] if record.series
+    }:
+        draw_bounds(results.records["bounds"]).savefig(options.out / "bounds.png", dpi=120)
+    if exponents := results.records["rates"]:
+        picture = rates_picture.draw(exponents, light_colour)
         picture.savefig(options.out / "rates.png", dpi=110)
-    if bounds_picture.pictured_curves(results.exponents):
-        picture = bounds_picture.draw(results.exponents, light_colour)
+    if bounds_picture.pictured_curves(exponents):
+        picture = bounds_picture.draw(exponents, light_colour)
         picture.savefig(options.out / "errors-under-bounds.png", dpi=110)
     bsp = curves.pop("bsp")
     groups = {

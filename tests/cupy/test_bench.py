@@ -15,8 +15,7 @@ from unittest.mock import patch
 from tests.cupy import emulator, mock_runtime
 report = lambda: f"GPU {mock_runtime._gpu()} ran {mock_runtime.counts['launch']} kernels\\n"
 atexit.register(lambda: sys.stderr.write(report()))
-patch("bench.run.command.measure_laws").start()
-patch("mpiddl_extras.rules.commands.bounds.command.check_bounds").start()
+patch("bench.laws.command.measure_laws").start()
 runpy.run_module("mpiddl.bench", run_name="__main__")
 """
 

@@ -57,8 +57,8 @@ def _execute(arguments: Sequence[str], rank: int) -> object:
     with ExitStack() as stack:
         stack.enter_context(patch("bench.run.command.timelines", lambda *_: []))
         if rank == 0:
-            stack.enter_context(patch("bench.run.folder.write_report"))
-            stack.enter_context(patch("bench.report.write_report"))
+            stack.enter_context(patch("bench.run.results.write_report"))
+            stack.enter_context(patch("bench.run.report.write_report"))
 
         try:
             import_module("bench.__main__")._execute(arguments)

@@ -7,9 +7,10 @@ from typing import Any
 from bench.output.files import write, write_text
 from bench.output.ownership import RUN_REPORT, is_result
 from bench.output.schema import CellRecord, build
-from bench.report import NAME, write_report
+from bench.report import NAME
 from bench.report.cells import panels
 from bench.report.pictures import can_draw, standalone_svg
+from bench.run.report import write_report
 
 
 def save(folder: Path, objects: Sequence[Mapping[str, Any]], with_report: bool = True) -> list[str]:

@@ -4,4 +4,6 @@ problem   the hard function, which records its error during a run
 runs      one run of the library for each cause of error, number of workers and step size
 study     the runs that a variant needs, and its record
 command   the sequence on all ranks, and the files
+table     the record, and its printed lines
+section   its picture, and its section of the report
 """

@@ -12,6 +12,7 @@ from bench.harness.header import print_header
 from bench.harness.pool import rank_pool
 from bench.harness.root import from_root, require_folder
 from bench.harness.variants import Count
+from bench.options.questions import QuestionOptions
 from bench.output.console import Progress
 from bench.output.files import write, write_text
 from bench.output.ownership import PANELS, VARIANT_RATES
@@ -19,7 +20,6 @@ from bench.rates.of_variants import table as output
 from bench.rates.of_variants.runs import run_trial
 from bench.rates.of_variants.study import VariantStudy
 from bench.rates.of_variants.table import VARIANT_RATES_FILE, VariantRates
-from bench.run.options import RunOptions
 from mpiddl.errors import ConfigurationError
 
 if TYPE_CHECKING:
@@ -33,8 +33,8 @@ PICTURE_FILE = "variant_rates.svg"
 
 def measure_variants(
     comm: MPICommunicator,
-    options: RunOptions,
-    with_folder: Callable[[MPICommunicator, RunOptions, Console | None], RunOptions],
+    options: QuestionOptions,
+    with_folder: Callable[[MPICommunicator, QuestionOptions, Console | None], QuestionOptions],
 ) -> None:
     """Print and save the rates of each --variant; collective."""
     studies = from_root(comm, partial(_plan, options))
@@ -69,14 +69,14 @@ def measure_variants(
             say(f"\nwritten: {', '.join(map(str, files))}")
 
 
-def _plan(options: RunOptions) -> list[VariantStudy]:
+def _plan(options: QuestionOptions) -> list[VariantStudy]:
     steps = options.steps or STEPS[options.quick]
     workers = options.simulated_workers
     return [VariantStudy(spec, steps, options.seed, workers) for spec in options.variant_specs]
 
 
 def _saved_records(folder: Path | None) -> list[VariantRates]:
-    from bench.report.results import read_variant_rates  # rank 0 only
+    from bench.rates.of_variants.section import read_variant_rates  # rank 0 only
 
     try:
         return [] if folder is None else read_variant_rates(folder)

@@ -3,12 +3,22 @@
 import re
 from collections.abc import Iterator, Sequence
 from functools import partial
+from pathlib import Path
 
 import numpy as np
 
-from bench.rates.of_variants.table import LEGEND, Point, VariantRates, notes, summary, table_rows
+from bench.rates.of_variants.table import (
+    LEGEND,
+    VARIANT_RATES_FILE,
+    Point,
+    VariantRates,
+    notes,
+    summary,
+    table_rows,
+)
 from bench.report.markup import STYLE, Markup, element, figure, intro, join
 from bench.report.pictures import Axes, PlotLine, legend, line_style, panel, standalone_svg
+from bench.report.results import read_records
 from bench.report.tables import data_table, scrollable
 
 LINE_COLOURS = ("blue", "orange", "green", "purple", "red", "teal", "brown")
@@ -81,3 +91,8 @@ def _variant(record: VariantRates) -> Markup:
     title = element("h3", f"{record.variant}, on {record.workers} workers, seed {record.seed}")
     sentences = (element("p", text) for text in (summary(record), *notes(record)))
     return join([title, scrollable(table, record.variant), *sentences])
+
+
+def read_variant_rates(folder: Path) -> list[VariantRates]:
+    """Read the rates of users' variants, which a folder may hold with or without other results."""
+    return read_records(VariantRates, folder / VARIANT_RATES_FILE, optional=True)

@@ -9,11 +9,13 @@ from types import SimpleNamespace
 import pytest
 from rich.console import Console
 
-from bench.curves.command import _step_size, _waves
+from bench.curves.command import _waves
 from bench.curves.judging import RowJudge
+from bench.curves.terminal import RowPrinter
 from bench.harness.runner import simulate_job
 from bench.harness.variants import DEFAULT_PROBLEMS, full_specs, parse_spec
 from bench.perfmodel.cluster import NETWORKS
+from bench.predictions.selection import _step_size
 from bench.predictions.study import run_study
 from bench.predictions.tables import default_specs
 from bench.run.options import RunOptions
@@ -44,11 +46,12 @@ def bench(folder, *names, grid=None, target=None):
     console = Console(file=StringIO(), width=100)
     options = RunOptions(out=folder, grid=grid, target=target, claims=())
     results, judge = RunOutput(options, console, {}, NETWORKS["10gbe"]), RowJudge(options)
+    output = results.ask("curves")
     for plan in judge.plan([(table, spec) for spec in specs]):
         study = run_study(table, plan)
         job = table.job(plan.spec, study.step_size)
-        results.add_row(judge.judge(table, plan, study, simulate_job(job)))
-    results.printer.winners(results.rows)
+        output.add(judge.judge(table, plan, study, simulate_job(job)))
+    RowPrinter(results.printer).winners(output.rows)
     return console.file.getvalue(), json.loads((folder / "table.json").read_text("utf-8"))
 
 

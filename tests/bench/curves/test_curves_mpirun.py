@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from bench.harness.families import DESCRIPTIONS, MEANING_OF_HOLDS
-from bench.report import write_report
+from bench.run.report import write_report
 from tests.launcher import HANG, ROOT, environment, launch, launch_commands, mpirun
 
 pytestmark = pytest.mark.skipif(mpirun() is None, reason="no mpirun beside Python nor on PATH")

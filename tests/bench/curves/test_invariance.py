@@ -8,7 +8,6 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.curves.command import _step_size
 from bench.curves.judging import RowJudge
 from bench.curves.small_step import small_step_notice
 from bench.curves.timing import MAX_GRADIENTS, mean_seconds
@@ -18,6 +17,7 @@ from bench.inputs import datasets
 from bench.predictions.checks import Status
 from bench.predictions.convergence import check_prediction
 from bench.predictions.reference import check_run
+from bench.predictions.selection import _step_size
 from bench.predictions.study import run_study
 from bench.run.options import RunOptions
 from tests.bench.tables import table_of

@@ -6,10 +6,11 @@ from io import StringIO
 import pytest
 from rich.console import Console
 
+from bench.curves.short_terminal import ShortRowPrinter
+from bench.curves.terminal import RowPrinter
+from bench.output.printer import Printer
 from bench.predictions.adapters import ExternalCompressor
 from bench.predictions.checks import Status
-from bench.run.short_output import ShortPrinter
-from bench.run.terminal import Printer
 from tests.bench.curves.test_invariance import judged, raw_data
 
 pytestmark = pytest.mark.slow
@@ -27,7 +28,7 @@ def fewer_runs(monkeypatch):
 
 def printed(printer_class, rows):
     console = Console(file=StringIO(), width=100)
-    printer = printer_class(console)
+    printer = printer_class(Printer(console))
     printer.start_table(rows[0])
     for row in rows:
         printer.row(row)
@@ -40,7 +41,7 @@ def test_the_error_is_that_of_the_equal_built_in(grid):
     assert copy.plan.algorithm.uplink.custom_compressor
     assert copy.record["gap_over_bsp"] == pytest.approx(built_in.record["gap_over_bsp"], rel=0.02)
     assert copy.gap.high < 1.07 * copy.gap.value
-    assert not re.search(r"~|\btie\b", printed(Printer, rows))
+    assert not re.search(r"~|\btie\b", printed(RowPrinter, rows))
 
 
 @pytest.mark.parametrize("variant", [ONE_AT_A_TIME, IN_SIMULATOR])
@@ -50,7 +51,7 @@ def test_too_few_runs_show_their_interval_and_their_ties(variant, monkeypatch):
     assert 3 < rough.record["runs"] < 64
     assert rough.record["predicted_gap"] is None  # it would take more calls than the runs
 
-    for printer in Printer, ShortPrinter:
+    for printer in RowPrinter, ShortRowPrinter:
         text = printed(printer, [rough, precise])
         assert f"~{rough.record['gap_over_bsp']:.2f}" in text
         (limits,) = re.findall(r"([\d.]+) to ([\d.]+) times", text)

@@ -20,6 +20,7 @@ from bench.fastest.caption import describe
 from bench.fastest.collectives import candidates, with_fastest_collectives
 from bench.fastest.command import speedup_table
 from bench.fastest.judging import judge_cluster, standings
+from bench.fastest.record import SpeedupRecord
 from bench.fastest.section import section
 from bench.fastest.selection import select_setting
 from bench.fastest.setting import (
@@ -37,7 +38,7 @@ from bench.fastest.table import legend, terminal_table
 from bench.harness.variants import parse_spec
 from bench.output.console import Progress
 from bench.output.files import write
-from bench.output.schema import SpeedupRecord, build
+from bench.output.schema import build
 from bench.perfmodel.cluster import NETWORKS
 from bench.run.results import RunOutput
 from mpiddl.comm.collectives import allgathers, allreduces
@@ -110,12 +111,12 @@ def test_bytes_at_half_the_speed_fail_the_row_and_the_run(monkeypatch):
 
     console = Console(file=StringIO(), width=100)
     output = RunOutput(cli.parse([]), console, {}, NETWORKS["10gbe"])
-    output.add_row(checked_row(table_of(steps=8), "bsp"))
+    output.ask("curves").add(checked_row(table_of(steps=8), "bsp"))
     assert output.finish([], []) == 0
 
     monkeypatch.setattr(SimulatedCommunicator, "isend", send_slowly)
     gossip = Trial(METHODS["sgp"], 0)
-    output.add_speedups(judged(gossip, runs.round_times(gossip)))
+    output.ask("fastest").add(judged(gossip, runs.round_times(gossip)))
     output.answer("fastest")
     assert output.finish([], []) == 1
     assert "low bandwidth: a round takes as long as 21 gradients" in console.file.getvalue()

@@ -5,8 +5,9 @@ from itertools import groupby, product
 
 import pytest
 
-from bench.harness.families import DESCRIPTIONS, FAMILIES, LAW_DESCRIPTIONS, family_of
+from bench.harness.families import DESCRIPTIONS, FAMILIES, family_of
 from bench.harness.variants import NAMED_VARIANTS
+from bench.laws.section import LAW_DESCRIPTIONS
 from bench.output.numbers import compact
 from bench.predictions.tables import default_specs
 from bench.report.pictures import MIN_PLOTS_TO_SHARE, Axes, PlotLine, panel, with_renderer

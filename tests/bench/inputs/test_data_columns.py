@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from bench import cli
-from bench.curves.command import read_sources
 from bench.inputs import datasets
+from bench.predictions.selection import read_sources
 from mpiddl.errors import ConfigurationError
 
 TABLE = "x,colour,y\n1,red,a\n2,blue,b\n6,red,b\n"

@@ -5,9 +5,9 @@ import re
 import numpy as np
 import pytest
 
-from bench.curves.command import read_sources
 from bench.inputs.dataset import Dataset
 from bench.inputs.memory import Host, MemoryDemand, check_memory
+from bench.predictions.selection import read_sources
 from bench.run.options import RunOptions
 from mpiddl.errors import ConfigurationError
 

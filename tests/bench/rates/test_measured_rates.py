@@ -8,17 +8,13 @@ import json
 import re
 from dataclasses import replace
 from functools import cache
-from io import StringIO
 
 import numpy as np
 import pytest
 import sympy as sp
-from rich.console import Console
 
-from bench.harness import answers
 from bench.output.migrate import upgrade
 from bench.output.schema import LOSSES, ExponentRecord, build, by_method
-from bench.perfmodel.cluster import NETWORKS
 from bench.predictions.adapters import order_of
 from bench.predictions.checks import Status
 from bench.predictions.translate import algorithm_of
@@ -29,16 +25,15 @@ from bench.rates.cells import proved_term
 from bench.rates.command import library_jobs, measure_without_mpi, plan_row
 from bench.rates.experiments import EXPERIMENTS
 from bench.rates.methods import ADDED, LEADING, METHODS, QUICK_METHODS, HardProblem
+from bench.rates.question import answer
 from bench.rates.training import simulate_training
-from bench.report.folder import ResultWriter
-from bench.report.results import read
-from bench.run.short_output import ShortPrinter
-from bench.run.terminal import Printer
+from bench.run.report import read
 from mpiddl import simulate, theory_of
 from mpiddl.architecture.pairwise import PairwiseExchange
 from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.problems.synthetic import SyntheticProblem
 from mpiddl_extras.claims import nonconvex
+from tests.bench.outputs import run_output
 from tests.sampling import sweep
 from theory.catalogue import THEOREMS
 from theory.curves.draws import Draws
@@ -100,14 +95,13 @@ def failed_library_checks(name):
     return [label.split()[0] for label, check in found.items() if check.status is Status.FAILED]
 
 
-def printed(records, printer=ShortPrinter):
-    terminal = StringIO()
-    output = printer(Console(file=terminal, width=100))
-    output.rates_heading()
+def printed(records, *arguments):
+    run, text = run_output(*arguments)
+    output = run.ask("rates")
     for row in by_method(records).values():
-        output.rates_row(row)
-    output.rates_legend(records)
-    return terminal.getvalue()
+        output.add(row)
+    output.end_table()
+    return text().partition("?\n")[2]  # without the question
 
 
 def test_the_function_is_nonconvex_and_has_one_stationary_point():
@@ -261,7 +255,7 @@ def test_compressed_gossip_is_fitted_against_its_consensus_step_and_not_delta():
         assert (added["gamma"].verdict, added["delta"].verdict) == ("HOLDS", rates.UNMEASURED)
         assert added["gamma"].predicted == added["delta"].predicted
         assert f"gamma={added['gamma'].values[-1]} " in added["gamma"].variant
-        assert added["delta"].reason in " ".join(printed(row, Printer).split())
+        assert added["delta"].reason in " ".join(printed(row, "--verbose").split())
 
 
 @pytest.mark.slow
@@ -276,9 +270,9 @@ def test_a_better_power_holds_only_if_it_is_listed_and_is_then_explained(monkeyp
     row = correct_row("ASP, IID data")
     better = [one for one in row if one.faster_than_theorem]
     assert [(one.variable, one.verdict) for one in better] == [("s", "HOLDS")] * 2
-    assert better_rates.FEW_STALE_GRADIENTS in " ".join(printed(row, Printer).split())
+    assert better_rates.FEW_STALE_GRADIENTS in " ".join(printed(row, "--verbose").split())
     assert "1 on nonconvex, √s on convex and s on strongly convex" in printed(row)
-    assert "in 2 of them" in answers.about_rates(row)
+    assert "in 2 of them" in answer(row)
 
     monkeypatch.setattr(better_rates, "BETTER_POWERS", ())
     assert wrong_exponents("ASP, IID data") == {(one.losses, one.term, "s") for one in better}
@@ -371,8 +365,8 @@ def test_only_the_largest_weight_is_unmeasured_and_the_output_says_so():
     row = correct_row("Asynchronous gossip")
     assert rates.reasons(row) == []
     assert {one.variable for one in row if one.verdict == rates.UNMEASURED} == {"c"}
-    assert rates.WEIGHT_CAVEAT in " ".join(printed(row, Printer).split())
-    assert answers.about_rates(row).startswith("Yes, as far as measured")
+    assert rates.WEIGHT_CAVEAT in " ".join(printed(row, "--verbose").split())
+    assert answer(row).startswith("Yes, as far as measured")
 
 
 @pytest.mark.slow
@@ -388,9 +382,9 @@ def test_the_terminal_shows_all_three_cells_and_where_they_ran():
     assert re.findall(r"\d\.\d\d", line) == powers
     for theorem in "bsp-nonconvex", "bsp-convex", "bsp-sc-gap":
         assert theorem not in text
-        assert theorem in printed(row, Printer)
+        assert theorem in printed(row, "--verbose")
     ratios = [f"{cell[0].cell_bound_ratio:.2f}" for cell in rates.by_losses(row).values()]
-    assert re.findall(r"error/bound: (\d\.\d\d)", printed(row, Printer)) == ratios
+    assert re.findall(r"error/bound: (\d\.\d\d)", printed(row, "--verbose")) == ratios
 
 
 @pytest.mark.parametrize(
@@ -421,22 +415,22 @@ def test_a_stored_file_is_described_by_the_limits_that_judged_it():
     assert "s unmeasured (1/2)" in page
     assert "the error of a NumPy version" in page
     assert "error/bound" not in page
-    assert "below the bound" not in answers.about_rates([replace(records[0], verdict="HOLDS")])
+    assert "below the bound" not in answer([replace(records[0], verdict="HOLDS")])
     assert rates.measured_verdicts(records) == []
 
 
 def saved(folder, records):
-    writer = ResultWriter(folder, {}, NETWORKS["10gbe"])
-    writer.write_rates(records)
-    return read(folder).exponents
+    output, _ = run_output("--out", folder)
+    output.ask("rates").keep(records)
+    return read(folder).records["rates"]
 
 
 @pytest.mark.slow
 def test_a_run_replaces_its_own_pictures_and_no_file_of_the_user(tmp_path):
     def run(records):
-        writer = ResultWriter(tmp_path, {}, NETWORKS["10gbe"])
-        writer.write_rates(records)
-        writer.finish([], [])
+        output, _ = run_output("--out", tmp_path)
+        output.ask("rates").keep(records)
+        output.finish([], [])
 
     picture = tmp_path / "errors-under-bounds.svg"
     row = correct_row("Synchronous SGD")

@@ -15,12 +15,12 @@ pytestmark = [
 ONE_ROW_AND_THE_RATES = """
 import sys
 from mpiddl.bench import main
-from bench.run import command, options
+from bench.run import command, questions
 from bench.predictions import tables
 
 default_specs = tables.default_specs
 tables.default_specs = lambda is_linear, quick: default_specs(is_linear, quick)[:is_linear]
-options.DEFAULT_PARTS = "curves", "rates", "fastest"
+questions.DEFAULT = "curves", "rates", "fastest"
 command.timelines = lambda *_: []
 sys.exit(main(sys.argv[1:]))
 """

@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 
 from bench.curves.details import _details
+from bench.curves.variants_table import all_figures, variants
 from bench.output.schema import RowRecord
-from bench.report import write_report
-from bench.report.tables import all_figures, variants
+from bench.run.report import write_report
 from mpiddl.errors import ConfigurationError
 from tests.bench.report import html_sample
 from tests.launcher import HANG, ROOT
@@ -415,7 +415,7 @@ def test_a_mismatch_opens_the_details_of_a_row_without_a_verdict(values, is_open
 
 @pytest.mark.parametrize("evidence", ["theory", "reference"])
 def test_the_method_of_prediction_follows_the_results_if_it_was_used(folder, monkeypatch, evidence):
-    monkeypatch.setattr("bench.report.page.can_draw", lambda: False)
+    monkeypatch.setattr("bench.run.page.can_draw", lambda: False)
     change(folder, "table.json", lambda rows: [row | {"evidence": evidence} for row in rows])
     opening, _, rest = written(folder).partition('class="summary"')
     assert "docs/" not in opening

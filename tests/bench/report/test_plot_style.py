@@ -6,7 +6,7 @@ import matplotlib
 import numpy as np
 import pytest
 
-from bench.report import write_report
+from bench.run.report import write_report
 from tests.launcher import launch_commands
 from tests.released.samples import unpack
 from theory.__main__ import main as theory_command

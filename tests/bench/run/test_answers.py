@@ -5,29 +5,24 @@ from dataclasses import replace
 from html import unescape
 from importlib import import_module
 from io import StringIO
-from types import SimpleNamespace
 
 import pytest
 from rich.console import Console
 
 from bench import cli
-from bench.harness import answers
-from bench.harness.answers import RowVerdict
-from bench.output.schema import (
-    BoundRecord,
-    ExponentRecord,
-    LawRecord,
-    MachineRecord,
-    RunSettings,
-    SpeedupRecord,
-)
+from bench.bounds.record import BoundRecord
+from bench.curves.question import RowVerdict
+from bench.fastest.record import SpeedupRecord
+from bench.laws.record import LawRecord
+from bench.output.schema import ExponentRecord, MachineRecord, RunSettings
 from bench.perfmodel.cluster import NETWORKS
 from bench.rates import table as rates
 from bench.report.results import ResultFolder
-from bench.run.options import DEFAULT_PARTS, RUN_PARTS
 from bench.run.page import page
+from bench.run.questions import BADGES, COUNTED_IN_TERMINAL, NAMES, question
 from bench.run.results import RunOutput
 from bench.schedules.table import ScheduleRecord
+from tests.source_files import ROOT
 
 ROW = RowVerdict("data", "bsp", "HOLDS", "theory")
 LAW = LawRecord("delay", "HOLDS", predicted=1, measured=0.97, ratios=[1], problem="data")
@@ -81,16 +76,9 @@ def terminal(part, *batches, options=()):
     """Return what a run prints for batches of records, as one line, and its exit code."""
     console = Console(file=StringIO(), width=100)
     output = RunOutput(cli.parse([*options]), console, {}, NETWORKS["10gbe"])
-    add = {
-        "laws": lambda laws: output.add_laws(SimpleNamespace(name="data"), {}, laws),
-        "rates": output.add_rates,
-        "fastest": output.add_speedups,
-        "schedules": output.add_schedules,
-        "bounds": output.add_bounds,
-    }
-    output.ask(part)
+    table = output.ask(part)
     for records in batches:
-        add[part](records)
+        table.add(*(("data", {}) if part == "laws" else ()), records)
     output.answer(part)
     code = output.finish([], [])
     return " ".join(console.file.getvalue().split()), code
@@ -98,21 +86,21 @@ def terminal(part, *batches, options=()):
 
 def reported_answer(monkeypatch, part, records):
     """Return the answer with which the report opens, having followed its link."""
-    monkeypatch.setattr(import_module("bench.report.page"), "can_draw", lambda: False)
+    monkeypatch.setattr(import_module("bench.run.page"), "can_draw", lambda: False)
     machine = MachineRecord(run=RunSettings(only=[part]))
-    field = "speedups" if part == "fastest" else part
-    opening, sections = page(ResultFolder(machine, [], [], [], [], **{field: records})).split(
+    opening, sections = page(ResultFolder(machine, [], [], [], [], records={part: records})).split(
         "<nav"
     )
 
-    question = re.escape(answers.QUESTIONS[part])
-    answer, target = re.search(rf'{question}</b>([^<]*) <a href="#([^"]*)"', opening).groups()
+    text = re.escape(question(part).text)
+    answer, target = re.search(rf'{text}</b>([^<]*) <a href="#([^"]*)"', opening).groups()
     assert f'id="{target}"' in sections
     return unescape(answer)
 
 
-def test_every_part_has_its_question():
-    assert tuple(answers.QUESTIONS) == DEFAULT_PARTS
+def test_every_question_is_listed_and_its_verdicts_are_counted():
+    folders = {path.parent.name for path in ROOT.glob("bench/*/question.py")}
+    assert folders == set(NAMES) == set(BADGES) - {"claims"} == {"curves", *COUNTED_IN_TERMINAL}
 
 
 @pytest.mark.parametrize(
@@ -130,7 +118,7 @@ def test_a_part_shows_its_result_where_it_ran_and_its_answer(monkeypatch, part, 
     answer = reported_answer(monkeypatch, part, RECORDS[part])
     assert code == 0
     assert answer.startswith("Yes") or 'compression" wins with low bandwidth' in answer
-    for expected in answers.QUESTIONS[part], result, source, answer:
+    for expected in question(part).text, result, source, answer:
         assert expected in text
 
 
@@ -152,7 +140,7 @@ def test_a_check_that_does_not_hold_changes_the_answer(monkeypatch, part, name, 
     assert "the [red]reason" in text
 
 
-@pytest.mark.parametrize("part", RUN_PARTS)
+@pytest.mark.parametrize("part", NAMES)
 def test_a_part_without_results_claims_nothing(part):
     assert "Not measured" in terminal(part)[0]
 
@@ -163,7 +151,6 @@ def test_a_part_without_results_claims_nothing(part):
         ("laws", "error vs setting"),
         ("rates", "a-theorem"),
         ("schedules", "least possible"),
-        ("bounds", "bugs caught"),
     ],
 )
 def test_only_and_verbose_print_the_full_tables(part, detail):
@@ -185,15 +172,15 @@ def test_only_and_verbose_print_the_full_tables(part, detail):
 )
 def test_the_answer_about_curves_goes_as_far_as_the_evidence(verdict, evidence, expected):
     rows = [ROW, RowVerdict("data", "mine", verdict, evidence)]
-    assert re.match(expected, answers.about_curves(rows))
+    assert re.match(expected, question("curves").answer(rows))
 
 
 def test_networks_alone_do_not_confirm_theory():
-    assert answers.about_curves([ROW._replace(evidence="recursion")]).startswith("Not tested")
+    assert question("curves").answer([ROW._replace(evidence="recursion")]).startswith("Not tested")
 
 
 def test_one_seed_gives_no_finding():
-    assert answers.about_speedups([replace(WINNER, speedups=[12.3])]).startswith("Undecided")
+    assert question("fastest").answer([replace(WINNER, speedups=[12.3])]).startswith("Undecided")
 
 
 def test_a_tie_or_a_wrong_time_has_no_winner():
@@ -220,18 +207,18 @@ def test_a_users_name_stays_text_in_an_answer(monkeypatch):
 def test_overlap_is_compared_within_one_architecture(seconds, expected):
     on_servers = replace(OVERLAPPED, method="WFBP-PS")
     records = [WITHOUT_OVERLAP, replace(OVERLAPPED, measured=seconds), on_servers]
-    assert re.match(expected, answers.about_schedules(records))
+    assert re.match(expected, question("schedules").answer(records))
 
 
 def test_x_has_only_what_is_proved_and_the_answer_only_what_is_measured():
     added = replace(EXPONENT, term="added")
     powers = {"T": -2 / 3, "delta": -2 / 3, "p": -4 / 3, "H": 0}
     row = [replace(added, variable=name, predicted=power) for name, power in powers.items()]
-    assert "than proved" not in answers.about_rates(row)
+    assert "than proved" not in question("rates").answer(row)
 
     row.append(replace(added, variable="n", predicted=-1 / 3, faster_than_theorem=True))
     assert rates.x_formula(row) == "1/(δp²)"
-    assert re.match(r"Yes\. .* more than proved", answers.about_rates(row))
+    assert re.match(r"Yes\. .* more than proved", question("rates").answer(row))
 
     row.append(replace(EXPONENT, variable="Rw", verdict=rates.UNMEASURED))
-    assert answers.about_rates(row).startswith("Yes, as far as measured")
+    assert question("rates").answer(row).startswith("Yes, as far as measured")

@@ -18,7 +18,7 @@ def test_rank_0_names_the_command_only_on_several_hosts(hosts, rank, lines, monk
     monkeypatch.setattr(command, "communicator", lambda: nullcontext(comm))
     monkeypatch.setattr(command, "from_root", lambda _, function: function())
     monkeypatch.setattr("bench.harness.network.from_root", lambda _, function: function())
-    monkeypatch.setattr(command, "_curves", lambda *_: 0)
+    monkeypatch.setattr(command, "_run_parts", lambda *_: 0)
     command.run(parse([]))
 
     printed = capsys.readouterr().out.splitlines()

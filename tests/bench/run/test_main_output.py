@@ -3,14 +3,12 @@
 import json
 from dataclasses import replace
 from io import StringIO
-from types import SimpleNamespace
 
 import pytest
 from rich.console import Console
 
 from bench import cli
 from bench.curves import details as checks
-from bench.harness.answers import QUESTIONS
 from bench.harness.targets import Target
 from bench.output.schema import (
     ADDED,
@@ -32,7 +30,9 @@ from bench.rates.cells import proved_term
 from bench.rates.experiments import MPI_ROW
 from bench.rates.methods import METHODS
 from bench.rates.table import UNMEASURED
-from bench.report.results import ResultFolder, read
+from bench.report.results import ResultFolder
+from bench.run.questions import DEFAULT, question
+from bench.run.report import read
 from bench.run.results import RunOutput
 from mpiddl import stragglers
 from mpiddl_extras.rules.runs.lookup.matching import described_algorithm
@@ -93,7 +93,7 @@ def rows():
 
 @pytest.fixture(scope="module")
 def stored(tmp_path_factory):
-    """A released run, for the results of the four other parts."""
+    """A released run, for the results of the three other parts."""
     return read(unpack("0.17.0/results", tmp_path_factory.mktemp("stored")))
 
 
@@ -101,22 +101,20 @@ def printed(rows, stored):
     console = Console(file=StringIO(), width=100)
     output = RunOutput(cli.parse([]), console, {}, NETWORKS["10gbe"])
 
-    def add_rates():
+    def add_rates(table):
         for method in METHODS:
-            output.add_rates([*exponents_of(method)])
-        output.printer.rates_legend(output.exponents)
+            table.add([*exponents_of(method)])
+        table.end_table()
 
     parts = {
         "rates": add_rates,
-        "curves": lambda: [output.add_row(row) for row in rows],
-        "laws": lambda: output.add_laws(SimpleNamespace(name="data"), {}, stored.laws),
-        "fastest": lambda: output.add_speedups(stored.speedups),
-        "schedules": lambda: output.add_schedules(stored.schedules),
-        "bounds": lambda: output.add_bounds(stored.bounds),
+        "curves": lambda table: [table.add(row) for row in rows],
+        "laws": lambda table: table.add("data", {}, stored.records["laws"]),
+        "fastest": lambda table: table.add(stored.records["fastest"]),
+        "schedules": lambda table: table.add(stored.records["schedules"]),
     }
-    for part in output.options.run_parts:
-        output.ask(part)
-        parts[part]()
+    for part in DEFAULT:
+        parts[part](output.ask(part))
         output.answer(part)
     output.finish([], [])
     return console.file.getvalue()
@@ -133,7 +131,7 @@ def test_it_has_at_most_100_lines_of_100_columns_and_ends_with_the_answers(rows,
 
     tables, answers = text.split("\nAnswers\n")
     assert tables.index("bsp / allreduce") < tables.index("strongly convex")
-    assert all(question in answers for question in QUESTIONS.values())
+    assert all(question(part).text in answers for part in DEFAULT)
     assert "Not measured" not in answers
     for fact in "separate runs", "simulator", "theory show":
         assert fact in " ".join(tables.split())
@@ -172,7 +170,7 @@ def test_a_row_stores_its_method_and_the_report_links_it_to_the_theorems():
     (method,) = (method for method in METHODS if method.name == "Local SGD")
     exponents = [*exponents_of(method)]
     row = build(RowRecord, json.loads(json.dumps(stored)), "table.json")
-    results = ResultFolder(MachineRecord(), [row], [], [], [], rates=exponents)
+    results = ResultFolder(MachineRecord(), [row], [], [], [], records={"rates": exponents})
     ((_, _, details),) = checks.sections(results, with_plots=False)
     for text in "Federated averaging", "local-sgd-nonconvex", "local-sgd-sc-gap":
         assert text in details

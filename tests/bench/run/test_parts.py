@@ -10,17 +10,23 @@ from rich.console import Console
 
 from bench import cli
 from bench.output.console import Progress
-from bench.run.options import RUN_PARTS
+from bench.run.questions import NAMES
 from tests.launcher import HANG, environment, launch
 
-FILES = {part: f"{part}.json" for part in RUN_PARTS} | {"curves": "table.json"}
+FILES = {part: f"{part}.json" for part in NAMES} | {"curves": "table.json"}
 
 
 def test_the_whole_job_starts_with_the_curves_and_named_parts_with_the_rates():
-    assert cli.parse([]).run_parts == ("curves", "rates", *RUN_PARTS[2:])
+    assert cli.parse([]).run_parts == ("curves", "rates", "laws", "fastest", "schedules")
     options = cli.parse("--only schedules,curves --only rates,curves".split())
     assert options.run_parts == ("rates", "curves", "schedules")
     assert cli.parse("--variant bsp".split()).run_parts == ("curves",)
+
+
+def test_the_bounds_run_only_if_they_are_named():
+    for arguments in [], ["--verbose"], ["--problem", "breast_cancer"], ["--full"]:
+        assert "bounds" not in cli.parse(arguments).run_parts
+    assert cli.parse(["--only", "bounds,laws"]).run_parts == ("laws", "bounds")
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from bench.harness.runner import JobRunner
 from mpiddl_extras.rules.commands.bounds.setting import MPI_STEPS, PERIODS, WORKERS
 
 if TYPE_CHECKING:
-    from bench.run.results import RunOutput
+    from bench.bounds.output import Output
     from mpiddl.comm.mpi import MPICommunicator
     from mpiddl_extras.rules.commands.bounds.proving import Prediction
     from mpiddl_extras.rules.commands.bounds.runs import Errors
@@ -25,14 +25,14 @@ if TYPE_CHECKING:
 REQUIRED_PACKAGES = ("clarabel", "greenlet")
 
 
-def check_bounds(runner: JobRunner, seed: int, results: RunOutput | None) -> None:
-    """Train and judge the rules; `results` is None on ranks other than 0; collective."""
+def check_bounds(runner: JobRunner, output: Output | None, seed: int) -> None:
+    """Train and judge the rules; `output` is None on ranks other than 0; collective."""
     comm = runner.comm
     progress = runner.progress
     if reason := _why_left_out(comm):
-        if results is not None:
+        if output is not None:
             progress.clear()
-            results.printer.text("", f"left out: proved bounds ({reason})")
+            output.printer.text("", f"left out: proved bounds ({reason})")
         return
 
     # Each rule is proved and trained in one process, where four ranks do not wait for each other.
@@ -40,22 +40,21 @@ def check_bounds(runner: JobRunner, seed: int, results: RunOutput | None) -> Non
     predictions = {}
     errors = {}
     with rank_pool(comm, partial(_prove_and_train, seed=seed)) as pool:
-        if results is not None:
+        if output is not None:
             for name, found in zip(PERIODS, pool.map(PERIODS), strict=True):
                 predictions[name], errors[name] = found
                 progress.advance()
 
     problems = {name: (found.blocks, found.delays) for name, found in predictions.items()}
     under_mpi = _repeat_under_mpi(comm, from_root(comm, lambda: problems), seed)
-    if results is not None:
+    if output is not None:
         from mpiddl_extras.rules.commands.bounds.judging import judge_bound
 
         bounds = [
             judge_bound(name, predictions[name], errors[name], under_mpi.get(name))
             for name in PERIODS
         ]
-        progress.clear()
-        results.add_bounds(bounds)
+        output.add(bounds)
 
 
 def _why_left_out(comm: MPICommunicator) -> str:

@@ -5,7 +5,8 @@ from math import log, sqrt
 
 import numpy as np
 
-from bench.output.schema import BoundRecord, BoundTerm, Plot
+from bench.bounds.record import BoundRecord, BoundTerm
+from bench.output.schema import Plot
 from bench.output.series import line
 from mpiddl.arrays import Array
 from mpiddl_extras.rules.commands.bounds.proving import Prediction

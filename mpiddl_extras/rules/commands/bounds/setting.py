@@ -6,7 +6,6 @@ term of the bound, and one for each negative control.
 
 from typing import NamedTuple
 
-PROBLEM = "breast_cancer"  # the table is left out if --problem does not name it
 WORKERS = 4
 L = 1.0
 MU = 0.1

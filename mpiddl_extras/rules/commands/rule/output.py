@@ -7,11 +7,11 @@ from pathlib import Path
 from rich.console import Console
 from rich.text import Text
 
-from bench.curves.details import curve_plot
 from bench.output.files import write, write_text
 from bench.output.numbers import size
 from bench.output.tables import plain_table, print_table
 from bench.report import NAME
+from bench.report.evidence import curve_plot
 from bench.report.markup import Markup, document, element, intro
 from bench.report.pictures import can_draw, plot_style
 from bench.report.tables import data_table, scrollable

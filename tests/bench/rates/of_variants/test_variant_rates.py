@@ -11,7 +11,7 @@ from bench.cli import parse
 from bench.harness.variants import parse_spec
 from bench.output.files import write
 from bench.rates.of_variants.runs import TURN_ROUNDS, Outcome, library_run, run_trial
-from bench.rates.of_variants.section import picture
+from bench.rates.of_variants.section import picture, read_variant_rates
 from bench.rates.of_variants.study import VariantStudy
 from bench.rates.of_variants.table import (
     STALL_POWER,
@@ -21,7 +21,7 @@ from bench.rates.of_variants.table import (
     summary,
     table_rows,
 )
-from bench.report import results, write_report
+from bench.run.report import read, write_report
 from mpiddl.errors import ConfigurationError
 from tests.launcher import launch_commands
 from tests.released.samples import unpack
@@ -232,7 +232,7 @@ def test_entries_for_other_workers_are_kept(tmp_path):
     common = ["--only", "rates", "--steps", "16", "--variant", "bsp", "--out", str(tmp_path)]
     jobs = launch_commands(1, [[*common, "--workers", number] for number in "232"])
     assert [job.code for job in jobs] == [0, 0, 0]
-    assert [record.workers for record in results.read_variant_rates(tmp_path)] == [2, 3]
+    assert [record.workers for record in read_variant_rates(tmp_path)] == [2, 3]
 
 
 def test_groups_on_a_ring_drift_as_workers_do():
@@ -312,7 +312,7 @@ def test_the_command_takes_a_plugin_and_erases_no_other_result(tmp_path):
     assert refused.err.count("no optimizer") == 1
     assert {path: path.read_bytes() for path in before} == before
 
-    records = results.read(folder).variant_rates
+    records = read(folder).records["variant_rates"]
     assert [record.variant for record in records] == [UNCOVERED, "bsp / ps / my_random_k:64"]
     assert all(summary(record) in second.out for record in records)
     assert json.loads((folder / "variant_rates.json").read_text("utf-8")) == [*map(asdict, records)]

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from scipy.stats import chi2
 
-from bench.report import write_report
+from bench.run.report import write_report
 from mpiddl.rules import survey
 from mpiddl_extras.rules.commands.bounds import judging, runs
 from mpiddl_extras.rules.commands.bounds.proving import predict

@@ -1,4 +1,4 @@
-"""The table of proved bounds in the default run, with a rule whose averaging is removed."""
+"""The table of proved bounds beside one loss curve, with a rule whose averaging is removed."""
 
 import json
 
@@ -15,7 +15,6 @@ import sys
 from mpiddl.bench import main
 from mpiddl_extras.rules.commands.bounds import setting
 from mpiddl.rules import survey
-from bench.run import command
 from bench.predictions import tables
 
 def d_psgd(worker, state, lr):
@@ -25,17 +24,16 @@ survey.d_psgd = d_psgd
 for name in setting.PERIODS.keys() - {"local_sgd", "d_psgd"}:
     del setting.PERIODS[name]
 tables.QUICK_LINEAR_ROWS = "stale-gossip-3"
-command.measure_laws = lambda *_: None
-command.timelines = lambda *_: []
 sys.exit(main(sys.argv[1:]))
 """
 
 
 def test_a_rule_without_averaging_fails_the_run(tmp_path):
     options = ["--quick", "--steps", "4", "--problem", "breast_cancer", "--out", str(tmp_path)]
-    job = launch(4, ["-c", BROKEN_GOSSIP, *options])
+    job = launch(4, ["-c", BROKEN_GOSSIP, "--only", "curves,bounds", *options])
     assert job.code == 1, job.all
-    assert "3 checks: 2 hold, 1 fail" in job.out
+    assert "1 row: 1 hold" in job.out
+    assert "2 bounds: 1 hold, 1 fail" in job.out
     assert "4 simulated workers" in job.out
     assert "No. A check fails for 1 of 2 algorithms: d_psgd." in job.out
     local, gossip = json.loads((tmp_path / "bounds.json").read_text("utf-8"))

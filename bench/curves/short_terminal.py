@@ -1,40 +1,26 @@
-"""The default run without --verbose or --only: the curves, the rates, and then all answers.
+"""The tables of loss curves without --verbose or --only: one line for a row that holds."""
 
-The other parts print only what does not hold, and that in full.
-"""
-
-from collections.abc import Mapping, Sequence
-from itertools import chain
+from collections.abc import Sequence
 from math import isfinite
-
-from rich.console import Console
 
 from bench.curves.mpi_run import excess_warning
 from bench.curves.rows import CheckedRow
-from bench.fastest import table as fastest
-from bench.harness.answers import QUESTIONS
-from bench.harness.families import OWN_NAMES
+from bench.curves.terminal import (
+    EVIDENCE_LEGEND,
+    TARGET_COLUMNS,
+    RowPrinter,
+    describe_gradient_times,
+    table_title,
+    target_cells,
+)
+from bench.harness.families import OWN_NAMES, WHERE_THEOREMS_ARE
 from bench.harness.targets import TargetCost
-from bench.output.schema import BoundRecord, LawRecord, SpeedupRecord
+from bench.output.printer import Column, Printer, ratio_text
 from bench.output.uncertainty import marked
 from bench.perfmodel.cluster import NamedNetwork
 from bench.predictions.checks import Status
 from bench.predictions.tables import ProblemTable
-from bench.rates.table import WHERE_THEOREMS_ARE
-from bench.run.terminal import (
-    EVIDENCE_LEGEND,
-    TARGET_COLUMNS,
-    Column,
-    Printer,
-    describe_gradient_times,
-    ratio_text,
-    table_title,
-    target_cells,
-    verdict_counts,
-)
-from bench.schedules.table import ScheduleRecord
 
-PARTS_WITH_TABLES = ("rates", "curves")
 CURVES_INTRODUCTION = (
     "A variant (synchronization / architecture / compressor) trains on MPI ranks, and must equal a "
     "NumPy version. The mean curve of many NumPy runs (measured) must follow the predicted one."
@@ -49,38 +35,24 @@ OTHER_COLUMNS = Column("measured", "error", 8), Column("test", "accuracy", 9)
 RELATIVE_COST_COLUMNS = Column("", "time", 6), Column("", "bytes", 6)
 
 
-class ShortPrinter(Printer):
+class ShortRowPrinter(RowPrinter):
     """Prints what a first reading needs, and whatever does not hold.
 
     Without `lists_networks`, the rows that hold are listed only for linear models.
     """
 
-    verbose = False
-
-    def __init__(self, console: Console, lists_networks: bool = True) -> None:
-        super().__init__(console)
+    def __init__(self, printer: Printer, lists_networks: bool = True) -> None:
+        super().__init__(printer)
         self._lists_networks = lists_networks
         self._bsp_cost: TargetCost | None = None  # the unit of the current table's costs
         self._has_curves = False  # whether a table of them has begun
         self._unprinted_start: CheckedRow | None = None  # the first row of an unlisted table
-        self._numbers: dict[str, str] = {}  # of the questions so far, by part
-        self._answers: dict[str, str] = {}
-
-    def question(self, part: str, number: str) -> None:
-        """Print the question if a table follows."""
-        self._numbers[part] = number
-        if part in PARTS_WITH_TABLES:
-            super().question(part, number)
-
-    def answer(self, part: str, text: str) -> None:
-        """Keep the answer for the end."""
-        self._answers[part] = text
 
     def cluster(self, table: ProblemTable, network: NamedNetwork) -> None:
         """Explain, once, where the errors come from."""
-        self._paragraph_once(CURVES_INTRODUCTION)
+        self.printer.paragraph_once(CURVES_INTRODUCTION)
         if table.ranks == 1:
-            self._paragraph_once(
+            self.printer.paragraph_once(
                 "One rank sends nothing. To compare variants, use mpirun -np 4 or more."
             )
 
@@ -93,7 +65,7 @@ class ShortPrinter(Printer):
             self._print_start(first)
         else:
             self._unprinted_start = first
-            self.paragraph(NETWORKS_NOT_LISTED)
+            self.printer.paragraph(NETWORKS_NOT_LISTED)
 
     def _print_start(self, first: CheckedRow) -> None:
         table = first.table
@@ -102,14 +74,14 @@ class ShortPrinter(Printer):
         self._bsp_cost = cost if has_unit else None
 
         if self._has_curves:
-            self.text("")
-        self.text(table_title(table))
+            self.printer.text("")
+        self.printer.text(table_title(table))
         self._has_curves = True
-        self.paragraph(_describe_columns(first, has_unit))
+        self.printer.paragraph(_describe_columns(first, has_unit))
         errors = LINEAR_COLUMNS if table.is_linear else OTHER_COLUMNS
         costs = RELATIVE_COST_COLUMNS if has_unit else TARGET_COLUMNS
         names = _method_and_variant("method", "variant")
-        self._titles(names, *errors, *costs, name_width=METHOD_AND_VARIANT_WIDTH)
+        self.printer.titles(names, *errors, *costs, name_width=METHOD_AND_VARIANT_WIDTH)
 
     def row(self, row: CheckedRow) -> None:
         """Print one line and, unless the row holds, its variant and all reasons."""
@@ -128,16 +100,16 @@ class ShortPrinter(Printer):
             cells.append(f"{record['accuracy']:.1%}" if isfinite(record["accuracy"]) else "-")
         method = OWN_NAMES.get(row.name) or record["method"] or ""
         names = _method_and_variant(method, row.plan.spec.short_text)
-        self._line(names, cells + self._costs(row), row.verdict)
+        self.printer.line(names, cells + self._costs(row), row.verdict)
 
         if row.plan.step_size is None:  # tuned by --grid
-            self.describe(f"at step size {row.study.step_size:g}")
+            self.printer.describe(f"at step size {row.study.step_size:g}")
         if row.verdict != "HOLDS":
-            self.text(f"  {row.name}: {record['variant']}")
+            self.printer.text(f"  {row.name}: {record['variant']}")
             if row.table.is_linear and row.curve_check.status is Status.NOT_APPLICABLE:
-                self.text(f"  {row.curve_check.detail}")
+                self.printer.text(f"  {row.curve_check.detail}")
         elif row.table.is_linear and record["evidence"] != "theory":
-            self.describe(EVIDENCE_LEGEND[record["evidence"]])
+            self.printer.describe(EVIDENCE_LEGEND[record["evidence"]])
         self._uncertainty(row)
         self._faults(row)
 
@@ -155,47 +127,10 @@ class ShortPrinter(Printer):
     def legend(self, rows: Sequence[CheckedRow], network: NamedNetwork) -> None:
         """Say where the methods' theorems are, unless the table of rates has."""
         if any(row.record["method"] for row in rows):
-            self._paragraph_once(WHERE_THEOREMS_ARE)
-        self.text("")
+            self.printer.paragraph_once(WHERE_THEOREMS_ARE)
 
-    def laws(
-        self, table: ProblemTable, left_out: Mapping[str, str], laws: Sequence[LawRecord]
-    ) -> None:
-        """Print the laws that are left out or do not hold."""
-        if left_out:
-            names = (f"{name} ({reason})" for name, reason in left_out.items())
-            self.paragraph(f"{table.name}, laws left out: {', '.join(names)}")
-        if doubtful := [law for law in laws if law.verdict != "HOLDS"]:
-            super().laws(table, {}, doubtful)
-
-    def speedups(self, records: Sequence[SpeedupRecord]) -> None:
-        """Print the table if a check fails."""
-        if fastest.failures(records):
-            super().speedups(records)
-
-    def schedules(self, records: Sequence[ScheduleRecord]) -> None:
-        """Print the table unless all of it holds."""
-        if any(record.verdict != "HOLDS" for record in records):
-            super().schedules(records)
-
-    def bounds(self, bounds: Sequence[BoundRecord]) -> None:
-        """Print the proved bounds that do not hold."""
-        if doubtful := [bound for bound in bounds if bound.verdict != "HOLDS"]:
-            super().bounds(doubtful)
-
-    def winners(self, rows: Sequence[CheckedRow]) -> None:
-        """Leave the ranking to the columns."""
-
-    def totals(self, rows: Sequence[CheckedRow], others: Mapping[str, Sequence[str]]) -> None:
-        """Print all answers, and count all verdicts together."""
-        self.paragraph("Answers", style="bold")
-        for part, answer in self._answers.items():
-            number = self._numbers.get(part, "")
-            self.paragraph(f"{QUESTIONS[part]} (details: --only {part})", number, style="bold")
-            self.paragraph(answer, label=" " * len(number))
-
-        verdicts = [*chain((row.verdict for row in rows), *others.values())]
-        self.text("", verdict_counts("check", verdicts))
+    def summary(self, rows: Sequence[CheckedRow]) -> None:
+        """Leave the ranking to the columns, and the counting to the answer."""
 
 
 def _method_and_variant(method: str, variant: str) -> str:

@@ -9,13 +9,11 @@ import numpy as np
 import pytest
 from rich.console import Console
 
-from bench.bounds.table import conclusions
-from bench.output.console import Progress
-from bench.output.schema import BoundRecord, BoundTerm
+from bench.curves.terminal import RowPrinter
+from bench.output.printer import Printer
 from bench.perfmodel.cluster import NETWORKS
 from bench.predictions.convergence import limit_at_largest_error
 from bench.predictions.tables import LINEAR_ROWS
-from bench.run.terminal import Printer
 from mpiddl import stragglers
 from tests.bench.tables import table_of
 
@@ -35,14 +33,14 @@ def console():
 )
 def test_slow_workers_are_described_only_if_there_are_any(console, model, ending):
     table = replace(table_of(ranks=4), compute_times=stragglers.parse(model, 0))
-    Printer(console).legend(
+    RowPrinter(Printer(console)).legend(
         [SimpleNamespace(table=table, record={"method": None})], NETWORKS["10gbe"]
     )
     assert console.file.getvalue().splitlines()[-1].endswith(ending)
 
 
 def test_each_table_names_the_type_behind_its_bytes(console):
-    printer = Printer(console)
+    printer = RowPrinter(Printer(console))
     for dtype in ("float64", "float32"):
         printer.heading(replace(table_of("iso"), options={"dtype": dtype}, _problems={}), None)
         assert f"this model is in {dtype}" in console.file.getvalue()
@@ -53,24 +51,6 @@ def test_the_limit_is_that_of_the_point_with_the_largest_relative_error(expected
     gaps = np.array([[10, 0.9], [10, 1.1]])  # with the standard errors 0 and 0.1
     study = SimpleNamespace(gaps=gaps, tolerance=0.05, loss_unit=1.0)
     assert limit_at_largest_error(study, np.array(expected)) == pytest.approx(limit)
-
-
-def test_only_a_rule_with_dashes_gets_their_reason():
-    term = BoundTerm(measured=0.5, proved=0.6)
-    record = BoundRecord("qsgd", "HOLDS", "", workers=4, steps=8, step_size=0.1, isolated=1)
-    for terms, has_dashes in ((["noise_floor"], True), (["rate", "noise_floor"], False)):
-        sentences = conclusions([replace(record, terms=dict.fromkeys(terms, term))])
-        assert ("qsgd mixes its parameters" in " ".join(sentences)) == has_dashes
-
-
-@pytest.mark.parametrize(("prints_lines", "lines"), [(True, 2), (False, 0)])
-def test_progress_can_stay_out_of_a_log(console, prints_lines, lines):
-    progress = Progress(console)
-    progress.prints_lines = prints_lines
-    progress.stage("rows", 2)
-    progress.advance()
-    progress.estimate()
-    assert len(console.file.getvalue().splitlines()) == lines
 
 
 def test_the_picture_in_the_manual_has_every_row():
