@@ -15,12 +15,11 @@ from bench.harness.families import FAMILIES, family_of, method_and_variant
 from bench.output.numbers import DIVERGED_ABOVE, scientific
 from bench.output.schema import CurveRecord, RowRecord
 from bench.report.markup import Markup, element, figure, join
-from bench.report.pictures import Axes, PlotLine, legend, panel
+from bench.report.pictures import Axes, PlotLine, legend, panel, positive_values
 from bench.report.results import ResultFolder
 from mpiddl.arrays import Array
 from theory.common.statistics import mean
 
-MODE_COLOURS = {"bsp": "blue", "local": "green", "ssp": "orange", "asp": "purple"}
 PALETTE = ("blue", "orange", "green", "purple", "red", "teal", "brown")  # further ones are grey
 COVERAGE = 0.95
 LINE_WIDTH = 0.05  # curves within this share of each other cannot be told apart on the log axis
@@ -123,12 +122,6 @@ def _mean_curve(row: RowRecord, runs: Sequence[CurveRecord], f_star: float) -> M
     y, low, high = np.array([astuple(estimate) for estimate in estimates]).T
     x = {name: values.mean(axis=0) for name, values in table.items()}
     return MeanCurve(row, x, y, low, high)
-
-
-def positive_values(arrays: Sequence[Array]) -> Array:
-    """Return the finite, positive entries of all `arrays`, which a log axis can show."""
-    flat = np.concatenate(arrays)
-    return flat[np.isfinite(flat) & (flat > 0)]
 
 
 def _y_range(means: Sequence[MeanCurve]) -> tuple[float, float] | None:

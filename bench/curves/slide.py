@@ -7,10 +7,10 @@ from itertools import count
 from math import ceil
 from typing import TYPE_CHECKING, TypeAlias
 
-from bench.curves.comparison import PALETTE, MeanCurve, gap_name, mean_curves, positive_values
+from bench.curves.comparison import PALETTE, MeanCurve, gap_name, mean_curves
 from bench.harness.families import FAMILIES, method_and_variant
 from bench.output.files import CURVES_PICTURE
-from bench.report.pictures import line_style
+from bench.report.pictures import line_style, positive_values
 from bench.report.results import ResultFolder
 from bench.report.slides import light_colour
 from mpiddl.system.inputs.errors import escaped

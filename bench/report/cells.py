@@ -5,11 +5,10 @@ from math import inf
 
 import numpy as np
 
-from bench.curves.comparison import MODE_COLOURS, positive_values
 from bench.output.numbers import seconds, size
 from bench.output.schema import ARCHITECTURES, SYNCHRONIZATIONS, CellRecord
 from bench.report.markup import Markup, element, figure, intro, join
-from bench.report.pictures import Axes, PlotLine, legend, panel
+from bench.report.pictures import MODE_COLOURS, Axes, PlotLine, legend, panel, positive_values
 from bench.report.tables import scrollable
 
 INTRO = (

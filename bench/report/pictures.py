@@ -38,6 +38,7 @@ COLOURS = (
     "teal",
     "brown",
 )
+MODE_COLOURS = {"bsp": "blue", "local": "green", "ssp": "orange", "asp": "purple"}
 MIN_PLOTS_TO_SHARE = 24  # fewer take less time than importing Matplotlib elsewhere
 
 Drawing: TypeAlias = Callable[[], Markup]  # picklable
@@ -462,3 +463,9 @@ def standalone_svg(panels: Iterable[tuple[str, Markup, Sequence[PlotLine]]], bel
 
 def _text(x: int, y: int, text: str, attributes: str) -> str:
     return f"<text x='{x}' y='{y}' {attributes}>{escape(escaped(text))}</text>"
+
+
+def positive_values(arrays: Sequence[Array]) -> Array:
+    """Return the finite, positive entries of all `arrays`, which a log axis can show."""
+    flat = np.concatenate(arrays)
+    return flat[np.isfinite(flat) & (flat > 0)]

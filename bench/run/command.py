@@ -68,7 +68,7 @@ def _compare_cells(
     runner: JobRunner, runs: CellSweep, network: NamedNetwork, results: RunOutput | None
 ) -> None:
     """Train, print and save the twelve cells; collective."""
-    from bench.compare.cells.command import tune_and_train
+    from bench.compare.cells.tuning import tune_and_train
 
     choice = tune_and_train(runner, runs, target=None)
     if results is not None:

@@ -5,7 +5,7 @@ from os.path import lexists
 from pathlib import Path
 
 from bench.output.files import why_unwritable, write_text
-from bench.output.ownership import RUN_REPORT, require_own
+from bench.output.ownership import RUN_REPORT, is_result, require_own
 from bench.rates.of_variants.section import read_variant_rates
 from bench.report import NAME
 from bench.report.pictures import Renderer, can_draw, with_renderer
@@ -47,3 +47,11 @@ def write_report(
     for name, text in files.items():
         write_text(folder / name, text)
     return folder / NAME
+
+
+def refresh_report(folder: Path) -> list[str]:
+    """Write a run's report again if `folder` has one; return the names of the written files."""
+    if not ((folder / "machine.json").exists() and is_result(folder / NAME, RUN_REPORT)):
+        return []
+    write_report(folder)
+    return [NAME]

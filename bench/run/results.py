@@ -22,7 +22,7 @@ from bench.report import NAME
 from bench.report.folder import ResultWriter
 from bench.report.pictures import Renderer
 from bench.run.questions import COUNTED_IN_TERMINAL, all_questions, open_output
-from bench.run.report import write_report
+from bench.run.report import refresh_report, write_report
 from bench.run.verdict_table import verdicts_table
 
 
@@ -75,6 +75,7 @@ class RunOutput:
     def add_cells(self, cells: CellResults) -> None:
         """Save and print the twelve cells."""
         self.destination.save(lambda folder: save_cells(folder.path, cells.contents()))
+        self.destination.save(lambda folder: refresh_report(folder.path))
         self.progress.clear()
         show_cells(self.printer.console, cells)
 

@@ -3,8 +3,9 @@
 import errno
 import json
 import os
-from importlib import import_module
+from inspect import getmodule
 from pathlib import Path
+from pkgutil import resolve_name
 
 import pytest
 
@@ -13,6 +14,7 @@ from bench.__main__ import _execute_without_mpi as execute
 from bench.harness.root import single_process
 from bench.output.ownership import locked
 from mpiddl.errors import ConfigurationError
+from mpiddl.system import extras
 from tests.launcher import launch_commands
 from tests.released.samples import stored, unpack
 
@@ -33,10 +35,9 @@ def accepts(command, folder):
         raise Started
 
     argv = [*command.split(), "--out", str(folder)]
-    options = cli.parse(argv)
     name = command.split()[0]
-    package = type(options).__module__.removesuffix(".options")
-    module = import_module(package if name == "verify" else f"{package}.command")
+    code = cli.COMMANDS[name].code
+    module = getmodule(resolve_name(code[0]) if code else extras.load(f"bench {name}"))
     first_step = {"run": "resolve_network", "advise": "_cluster", "verify": "_read"}
     with pytest.MonkeyPatch.context() as patch, single_process():
         patch.setattr(module, first_step.get(name, "print_header"), start)

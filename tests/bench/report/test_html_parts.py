@@ -9,10 +9,11 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from bench.curves.comparison import MODE_COLOURS, MeanCurve, overlapping
+from bench.curves.comparison import MeanCurve, overlapping
 from bench.output import numbers, schema
 from bench.report import costs, evidence, graphs, pictures
 from bench.report.markup import Markup, element, join
+from bench.report.pictures import MODE_COLOURS
 from mpiddl.architecture.topology import contraction, find_topology, matrix_cycle, topologies
 
 

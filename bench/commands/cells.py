@@ -1,11 +1,12 @@
 """The `cells` command: compare each cell (synchronization x architecture) in simulated time."""
 
 from bench.compare.cells.options import CellsOptions
-from bench.compare.cells.runs import CellSettings, CellSweep, CellTuning
+from bench.compare.cells.runs import CellSettings, CellSweep
+from bench.compare.cells.tuning import tune_and_train
 from bench.harness.header import print_header
 from bench.harness.jobs import validate_jobs
 from bench.harness.network import resolve_network
-from bench.harness.root import communicator, from_root, require_folder
+from bench.harness.root import communicator, require_folder
 from bench.harness.runner import JobRunner
 from bench.harness.sweep import cached_problem
 from bench.harness.variants import step_size_grid
@@ -35,20 +36,13 @@ def cells(options: CellsOptions) -> None:
         from bench.compare.cells.files import save  # rank 0 only
         from bench.compare.cells.results import CellResults
         from bench.compare.cells.table import show
+        from bench.run.report import refresh_report
 
         results = CellResults(runs, choice, runner.outcomes, network.name)
         show(console, results)
         if options.out is not None:
-            names = ", ".join(save(options.out, results.contents()))
+            names = ", ".join(save(options.out, results.contents()) + refresh_report(options.out))
             console.print(f"\nwritten to {options.out}: {names}", markup=False)
-
-
-def tune_and_train(runner: JobRunner, runs: CellSweep, target: float | None) -> CellTuning:
-    """Choose the step sizes, and add the final runs to the runner's outcomes; collective."""
-    outcomes = runner.run("step sizes of cells", runs.tuning_jobs())
-    choice = from_root(runner.comm, lambda: runs.choose(outcomes, target))
-    runner.run("cells", runs.final_jobs(choice))
-    return choice
 
 
 def _setting(options: CellsOptions, network: Network) -> CellSettings:
