@@ -6,6 +6,7 @@ rules      a user's algorithm: how it runs, its analysis, its proof and its wors
 claims     `theory show` for a rule, a variant or a claimed rate
 logs       `theory ask` and `theory check`: a user's own constants and training logs
 planning   `bench advise` and `bench survey`: the times on a cluster
+ladder     the costs of the rungs, by which `launch --variant auto` and `advise` choose
 measuring  `bench links`, `machine`, `speed` and `peers`, and the emulated cluster
 api        `mpiddl.analyse_rule` and its five siblings
 

@@ -1,4 +1,4 @@
-"""`--variant auto`: measure the first steps, and move each model up recipes/ladder.py.
+"""`--variant auto`: measure the first steps, and move each model up `mpiddl_extras.ladder`.
 
 Idea    Training starts dense. After the first step the link is probed, and the model moves to the
         rung that suits that step's time, so that a slow link carries few dense exchanges. A first
@@ -23,9 +23,9 @@ from mpi4py import MPI
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.names import EntryPoint, resolve
-from mpiddl.recipes import ladder
-from mpiddl.recipes.ladder import RUNGS, Conditions
 from mpiddl.runtime.reduction import allreduce
+from mpiddl_extras import ladder
+from mpiddl_extras.ladder import RUNGS, Conditions
 from mpiddl_extras.launch.messages import notify
 from mpiddl_extras.launch.settings import LaunchSettings
 from mpiddl_extras.launch.spare_memory import spare_bytes

@@ -5,7 +5,7 @@ from typing import Any
 
 import torch
 
-from mpiddl.recipes import ladder
+from mpiddl_extras import ladder
 from mpiddl_extras.pytorch.algorithm import Algorithm
 from mpiddl_extras.pytorch.exchange import ModelExchange
 

@@ -15,7 +15,7 @@ from weakref import WeakKeyDictionary
 
 from torch.optim import Optimizer
 
-from mpiddl.recipes.ladder import stall_warning
+from mpiddl_extras.ladder.stalls import stall_warning
 from mpiddl_extras.launch.messages import refuse
 from mpiddl_extras.launch.session import DDPSession
 from mpiddl_extras.pytorch.local_steps.weight_copies import (

@@ -13,9 +13,9 @@ from mpiddl.checkpoint.collective import run_on_all_ranks
 from mpiddl.checkpoint.state import snapshot
 from mpiddl.comm.engine import Task
 from mpiddl.core import SYNCED_X_KEY
-from mpiddl.recipes.ladder import ring_factor
 from mpiddl.replica import Exchange
 from mpiddl.runtime.catch_up import catch_up, outdated_workers
+from mpiddl_extras.ladder import ring_factor
 from mpiddl_extras.pytorch.flat import differing
 from mpiddl_extras.pytorch.local_steps.rounds import Rounds, average_over_workers, barrier
 

@@ -7,9 +7,9 @@ from statistics import fmean
 import torch
 
 from mpiddl.comm.placement import dense_crossings
-from mpiddl.recipes.ladder import ring_factor
 from mpiddl.system.commands import system_errors
 from mpiddl.system.saving import atomic_write
+from mpiddl_extras.ladder import ring_factor
 from mpiddl_extras.launch import auto
 from mpiddl_extras.launch.messages import notify
 from mpiddl_extras.launch.session import DDPSession

@@ -27,8 +27,8 @@ from torch.optim import Optimizer
 from mpiddl.comm.guard import duplicate
 from mpiddl.comm.placement import group_by_host
 from mpiddl.compression.base import keeps_zeros
-from mpiddl.recipes.ladder import RUNGS
 from mpiddl.system.malloc import reserve_heap
+from mpiddl_extras.ladder import RUNGS
 from mpiddl_extras.launch.auto import MOVED_ZEROS, AutoState, Workload
 from mpiddl_extras.launch.common_model import CommonModel
 from mpiddl_extras.launch.exchange import LaunchedExchange, PassListener, open_exchange

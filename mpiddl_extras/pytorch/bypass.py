@@ -5,7 +5,7 @@ from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import halving_doubling, tree
 from mpiddl.comm.engine import Task
-from mpiddl.recipes.ladder import ring_factor
+from mpiddl_extras.ladder import ring_factor
 
 
 class Bypass:

@@ -20,7 +20,7 @@ from mpiddl.architecture import messages
 from mpiddl.comm.guard import guard
 from mpiddl.optim import sgd
 from mpiddl.pytorch import DistributedOptimizer
-from mpiddl.recipes.ladder import RUNGS, SPARSE
+from mpiddl_extras.ladder import RUNGS, SPARSE
 from mpiddl_extras.pytorch.algorithm import Algorithm
 from tests.cupy.emulator import kernels, pytorch, streams
 from tests.cupy.mock_runtime import counted, counts

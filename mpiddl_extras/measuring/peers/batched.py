@@ -15,8 +15,8 @@ from mpiddl.architecture.scatter import MAX_OWNER_DECAY
 from mpiddl.compression.error_feedback import ErrorFeedback
 from mpiddl.compression.sparse import Sparsifier, topk_indices
 from mpiddl.layout import Layout
-from mpiddl.recipes.ladder import Rung
 from mpiddl.variant import Variant
+from mpiddl_extras.ladder import Rung
 from mpiddl_extras.measuring.peers.tasks import MAX_NORM, Task
 
 

@@ -17,8 +17,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from mpiddl.errors import PeerFailed
-from mpiddl.recipes.ladder import COMPRESSED, DENSE, RUNGS, Conditions
 from mpiddl.system.malloc import EXACT_MEMORY_ENVIRONMENT
+from mpiddl_extras.ladder import COMPRESSED, DENSE, RUNGS, Conditions
 from mpiddl_extras.measuring.cluster.launch import OPENMPI_ENVIRONMENT, find_mpirun
 from mpiddl_extras.measuring.peers import peaks_script
 from mpiddl_extras.measuring.peers.experiments import ONE_THREAD

@@ -1,6 +1,6 @@
-"""Measure the steps that variants need, relative to dense training, for mpiddl/recipes/ladder.csv.
+"""Measure the steps that variants need, relative to dense training, for ladder.csv.
 
-    python -m mpiddl_extras.measuring.peers.step_costs > mpiddl/recipes/ladder.csv
+    python -m mpiddl_extras.measuring.peers.step_costs > mpiddl_extras/ladder/ladder.csv
 
 A variant trains a task for its steps, at the task's own decaying rate, on simulated workers and
 through the training core of `launch`. Dense training does the same with shorter schedules. The
@@ -20,8 +20,8 @@ from mpiddl.comm import engine
 from mpiddl.comm.simulated import SimulatedCommunicator, Simulator
 from mpiddl.core import Core
 from mpiddl.event_log import NoRecorder
-from mpiddl.recipes.ladder import ADAPTIVE, COMPRESSED, DENSE, FIXED, RUNGS, Rung
 from mpiddl.replica import Replica
+from mpiddl_extras.ladder import ADAPTIVE, COMPRESSED, DENSE, FIXED, RUNGS, Rung
 from mpiddl_extras.measuring.peers.batched import batched_loss
 from mpiddl_extras.measuring.peers.tasks import ADAMW, TASKS, Task
 from mpiddl_extras.measuring.peers.tiny_tasks import TINY_TASKS

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from mpiddl.recipes.ladder import CLEAR_GAIN
+from mpiddl_extras.ladder import CLEAR_GAIN
 from mpiddl_extras.planning.advise.changes import (
     Change,
     advised,

@@ -12,8 +12,8 @@ from rich.text import Text
 from bench.output.numbers import seconds as duration
 from bench.output.tables import plain_table
 from bench.perfmodel.cluster import CPU_GAMMA, GPU_GAMMA, PROTOCOLS, Cluster
-from mpiddl.recipes.ladder import DENSE, RUNGS
 from mpiddl.stragglers import Constant
+from mpiddl_extras.ladder import DENSE, RUNGS
 from mpiddl_extras.planning.advise.advice import Advice
 from mpiddl_extras.planning.advise.caveats import adam_gigabytes, caveats, sends_from_gpus
 from mpiddl_extras.planning.advise.table import describe_steps, display_unit, print_variant_table

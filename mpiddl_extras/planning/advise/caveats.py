@@ -3,7 +3,7 @@
 from bench.output.numbers import seconds as duration
 from bench.perfmodel.cluster import CPU_GAMMA, GPU_GAMMA, Cluster
 from bench.perfmodel.workload import Workload
-from mpiddl.recipes.ladder import RUNGS
+from mpiddl_extras.ladder import RUNGS
 from mpiddl_extras.planning.advise.advice import Advice
 from mpiddl_extras.planning.model.collectives import tree_levels
 from mpiddl_extras.planning.model.half_sum import half_sum_method

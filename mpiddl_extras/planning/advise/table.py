@@ -11,7 +11,7 @@ from rich.text import Text
 from bench.output.numbers import format_short
 from bench.output.numbers import seconds as duration
 from bench.output.tables import plain_table
-from mpiddl.recipes.ladder import RUNGS, TOLERANCE
+from mpiddl_extras.ladder import RUNGS, TOLERANCE
 from mpiddl_extras.planning.advise.advice import Advice
 from mpiddl_extras.planning.model.methods import ROUGH_ERROR
 from mpiddl_extras.planning.model.ranking import MODEL_ERROR, RankedMethod, fastest_plain

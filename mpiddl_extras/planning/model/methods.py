@@ -46,8 +46,8 @@ from mpiddl.compression import MessageKey, Unbiased
 from mpiddl.compression.after import without_delay
 from mpiddl.compression.channels import parse_channel
 from mpiddl.layout import Layout
-from mpiddl.recipes.ladder import RUNGS
 from mpiddl.stragglers import Constant, StragglerModel
+from mpiddl_extras.ladder import RUNGS
 from mpiddl_extras.planning.model.collectives import (
     AffineCost,
     PipelinedCost,

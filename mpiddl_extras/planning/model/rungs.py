@@ -16,8 +16,8 @@ import numpy as np
 
 from bench.perfmodel.workload import ITEMSIZE
 from mpiddl.layout import Layout
-from mpiddl.recipes import ladder
 from mpiddl.synchronization import synchronizations
+from mpiddl_extras import ladder
 from mpiddl_extras.planning.model.collectives import allreduce_costs
 from mpiddl_extras.planning.model.methods import (
     CODEC_COSTS,

@@ -33,9 +33,9 @@ from mpiddl.comm.collectives.chain import balanced_broadcast
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import Diverged
-from mpiddl.recipes.ladder import ring_factor
 from mpiddl.runtime.coordinator import WRITE, Coordinator, unshared_load
 from mpiddl.runtime.replicas import checksum
+from mpiddl_extras.ladder import ring_factor
 from mpiddl_extras.pytorch import residuals
 from mpiddl_extras.pytorch.algorithm import Algorithm
 from mpiddl_extras.pytorch.flat import FlatParameters, differing

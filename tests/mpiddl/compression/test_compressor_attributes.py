@@ -9,8 +9,8 @@ from mpiddl.compression import MessageKey, compressors
 from mpiddl.compression.base import keeps_zeros
 from mpiddl.compression.direct import open_compressor
 from mpiddl.compression.topk import TopK
-from mpiddl.recipes.ladder import stall_warning
 from mpiddl.variant import Variant
+from mpiddl_extras.ladder.stalls import stall_warning
 
 KEEPING = ("topk*sign", "topk*onebit", "gaussiank*sign", "variance*sign", "each*fp16")
 MOVING = ("each*sign", "randk:0.9*sign", "onebit", "int8")

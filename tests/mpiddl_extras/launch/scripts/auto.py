@@ -15,8 +15,8 @@ from torch.nn.parallel import DistributedDataParallel as DDP
 
 import mpiddl
 from mpiddl.pytorch import DistributedOptimizer
-from mpiddl.recipes.ladder import RUNGS, SPARSE, Conditions, choose
 from mpiddl.system import host_memory
+from mpiddl_extras.ladder import RUNGS, SPARSE, Conditions, choose
 from mpiddl_extras.launch import auto, report, session, spare_memory
 from mpiddl_extras.measuring.peers import step_costs
 from mpiddl_extras.measuring.peers.batched import batched_loss

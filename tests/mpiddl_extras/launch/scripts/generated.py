@@ -24,7 +24,7 @@ from torch.nn.parallel import DistributedDataParallel as DDP
 
 from mpiddl.compression.int8 import MAX_LEVEL
 from mpiddl.pytorch import DistributedOptimizer
-from mpiddl.recipes.ladder import RUNGS
+from mpiddl_extras.ladder import RUNGS
 from tests.mpiddl_extras.launch.scripts.contract_model import (
     LAYERS,
     MOMENTUM,

@@ -253,7 +253,7 @@ def test_a_named_variant_is_kept_with_a_warning_that_names_int8(capsys):
 @pytest.mark.parametrize("drops_from", [0, 3, 5])
 def test_the_printed_option_repeats_a_run_that_steps_down(capsys, monkeypatch, drops_from):
     script = partial(multitask, drops_from=drops_from)
-    monkeypatch.setattr("mpiddl.recipes.ladder.choose", lambda *_, **__: "powersgd")
+    monkeypatch.setattr("mpiddl_extras.ladder.choose", lambda *_, **__: "powersgd")
     found, _ = call(seeded(script), "--variant", "auto")
     text = printed(capsys)
     assert "auto moves from powersgd" in text

@@ -17,9 +17,9 @@ from bench.perfmodel.models import workload
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
-from mpiddl.recipes import ladder
 from mpiddl.stragglers import parse
 from mpiddl.variant import Variant
+from mpiddl_extras import ladder
 from mpiddl_extras.planning.advise.accuracy import (
     MODEL_ERRORS,
     PREDICTION_ERRORS,

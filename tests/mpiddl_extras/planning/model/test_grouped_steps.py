@@ -8,7 +8,7 @@ import pytest
 from bench.perfmodel.cluster import BUSES, Bus
 from mpiddl.comm.placement import group_by_host
 from mpiddl.comm.simulated import SimulatedCommunicator
-from mpiddl.recipes import ladder
+from mpiddl_extras import ladder
 from mpiddl_extras.planning.advise.answer import launch_variant
 from mpiddl_extras.planning.model import collectives, half_sum
 from mpiddl_extras.planning.model.methods import ROUGH_ERROR, methods

@@ -5,9 +5,10 @@ from statistics import median
 
 import pytest
 
-from mpiddl.recipes import ladder, recipes
-from mpiddl.recipes.ladder import RUNGS, SPARSE, Conditions, choose
+from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
+from mpiddl_extras import ladder
+from mpiddl_extras.ladder import RUNGS, SPARSE, Conditions, choose
 from tests.launcher import ROOT
 
 
