@@ -231,7 +231,8 @@ class Rung(NamedTuple):
 
 
 def _with_costs(name: str, **costs: float) -> Rung:
-    return Rung(*ladder.RUNGS[name], **costs)
+    rung = ladder.RUNGS[name]
+    return Rung(rung.variant, rung.outer, **costs)
 
 
 FIXED = {name: _with_costs(name) for name in ladder.FIXED}
