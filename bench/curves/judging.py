@@ -11,7 +11,6 @@ from dataclasses import replace
 
 import numpy as np
 
-from bench.claims import claims
 from bench.curves.rows import CheckedRow, PackedRow
 from bench.harness.jobs import Execution, Job, Outcome
 from bench.harness.runner import simulate_job
@@ -24,6 +23,7 @@ from bench.predictions.study import MonteCarloSampler, VariantPlan, VariantStudy
 from bench.predictions.tables import ProblemTable
 from mpiddl.errors import MpiddlError
 from mpiddl.event_log import replay_order_of
+from mpiddl_extras.experiments import claims
 from theory.curves.guarantees import Guarantee
 from theory.curves.orders import RuleViolation
 

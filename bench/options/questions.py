@@ -54,6 +54,6 @@ class QuestionOptions(DataOptions, FolderOptions):
     @property
     def claim_names(self) -> tuple[str, ...]:
         """The names of the claims to test."""
-        from bench.claims import claims  # deferred: only `run` needs the claims
+        from mpiddl_extras.experiments import claims  # deferred: only `run` needs the claims
 
         return tuple(claims) if self.claims is None else self.claims

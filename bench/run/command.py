@@ -11,7 +11,7 @@ from pathlib import Path
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from bench.claims import ClaimBudget, claims, verdicts
+from mpiddl_extras.experiments import ClaimBudget, claims, verdicts
 from bench.harness import variants
 from bench.harness.device import require_device
 from bench.harness.header import peak_memory_mb, print_header

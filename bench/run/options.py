@@ -157,7 +157,7 @@ def _text_and_variant(text: str) -> tuple[str, VariantSpec]:
 def _claims(text: str) -> tuple[str, ...] | None:
     if text in ("all", "none"):
         return None if text == "all" else ()
-    from bench.claims import claims  # deferred: only needed to validate names
+    from mpiddl_extras.experiments import claims  # deferred: only needed to validate names
 
     for name in parse_names(text):
         claims[name]  # raises for an unknown name

@@ -1,6 +1,6 @@
 """`theory show METHOD --claim`: judge a rate that has no constants.
 
-It is unrelated to `bench.claims`, which has the experiments of `bench --claims`.
+It is unrelated to `mpiddl_extras.experiments`, which has the experiments of `bench --claims`.
 
 monomials    the symbols, an order as a sum of monomials, and when one order bounds another
 formulas     a typed formula as a SymPy expression

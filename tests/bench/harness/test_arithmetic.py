@@ -10,13 +10,13 @@ import numpy as np
 import pytest
 
 import mpiddl
-from bench.claims.bitwise_identical import BitwiseIdentical
 from bench.commands.replay import differences
 from bench.harness.arithmetic import describe_mismatch, fingerprint
 from bench.harness.jobs import Job, Outcome
 from bench.harness.recordings import Recording
 from bench.harness.runner import simulate_job
 from mpiddl.runtime.record import COLUMNS, Curve
+from mpiddl_extras.experiments.bitwise_identical import BitwiseIdentical
 from tests.launcher import launch
 
 

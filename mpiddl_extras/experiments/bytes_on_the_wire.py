@@ -1,0 +1,97 @@
+"""Every variant sends exactly the predicted number of bytes, and all of them arrive.
+
+Theorem     the closed forms of `theory.communication.cost` (message counts) and
+            `theory.communication.wire` (payload sizes), exact for any number of ranks and any
+            vector
+Measured    bytes and messages sent, at every snapshot of every benchmark run, in the simulator and
+            under MPI; and bytes counted by the receivers
+Broken if   either count is off by one byte
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from fractions import Fraction
+from typing import TYPE_CHECKING
+
+from bench.harness.jobs import Outcome, Outcomes, traffic_may_lag
+from bench.harness.judge import Decision, Subject, Verdict, undecided
+from mpiddl.runtime.record import Curve
+from mpiddl.train import Run
+from mpiddl_extras.experiments import Claim, ClaimBudget, register
+
+if TYPE_CHECKING:
+    from bench.harness.predict import Formula
+
+
+@register("bytes_on_the_wire")
+@dataclass(frozen=True)
+class BytesOnTheWire(Claim):
+    """All runs match `formula`, by default `bench.harness.predict.cost_per_round`."""
+
+    formula: Formula | None = None
+
+    subject = Subject(
+        "bytes sent = bytes received = the formula",
+        "theory.communication.cost, theory.communication.wire",
+    )
+
+    def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
+        """Compare all snapshots of all runs."""
+        from bench.harness.predict import cost_per_round
+
+        formula = self.formula or cost_per_round
+        wrong = []
+        predicted = sent = runs = 0
+        for outcome in outcomes.values():
+            cost = formula(outcome.job.run)  # messages and bytes per round
+            if cost is None:
+                continue
+            runs += 1
+            predicted += int(cost.bytes * _mean_rounds(outcome.job.run))
+            sent += outcome.sent
+            if not traffic_matches(outcome, cost.messages, cost.bytes):
+                wrong.append(str(outcome.job.run.variant))
+
+        if not (runs and (predicted or sent)):
+            return undecided(self.subject, f"no traffic in the {runs} runs that have a formula")
+        reason = f"bytes and messages at every snapshot of {runs} runs"
+        if wrong:
+            reason = f"{len(wrong)} of {runs} runs differ, the first is {wrong[0]}"
+        decision = Decision.FAILS if wrong else Decision.HOLDS
+        return Verdict(
+            self.subject.claim,
+            self.subject.theorem,
+            predicted=predicted,
+            measured=sent,
+            low=sent,
+            high=sent,
+            decision=decision,
+            reason=reason,
+        )
+
+
+def _mean_rounds(run: Run) -> Fraction:
+    """Return the mean number of rounds per worker, allowing for workers that stop early."""
+    return Fraction(sum(run.worker_rounds), run.problem.workers)
+
+
+def traffic_matches(outcome: Outcome, messages: int, nbytes: int) -> bool:
+    """Return whether all snapshots match the per-round counts and all bytes arrived.
+
+    With staleness, workers may be mid-round at a snapshot, so only the last one is checked.
+    """
+    run = outcome.job.run
+    rounds = _mean_rounds(outcome.job.run)
+
+    def column_matches(curve: Curve, name: str, total: int) -> bool:
+        if traffic_may_lag(run):
+            return bool(curve[name][-1] == float(total * rounds))
+        return bool((curve[name] == total * curve["clock"]).all())
+
+    curves = [curve for curve in (outcome.curve, outcome.mpi_curve) if curve is not None]
+    return outcome.sent == outcome.received == nbytes * rounds and all(
+        column_matches(curve, name, total)
+        for curve in curves
+        for name, total in (("bytes", nbytes), ("messages", messages))
+    )
