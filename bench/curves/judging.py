@@ -23,7 +23,6 @@ from bench.predictions.study import MonteCarloSampler, VariantPlan, VariantStudy
 from bench.predictions.tables import ProblemTable
 from mpiddl.errors import MpiddlError
 from mpiddl.event_log import replay_order_of
-from mpiddl_extras.experiments import claims
 from theory.curves.guarantees import Guarantee
 from theory.curves.orders import RuleViolation
 
@@ -105,8 +104,7 @@ class RowJudge:
         self, table: ProblemTable, plan: VariantPlan, study: VariantStudy, under_mpi: Execution
     ) -> CheckedRow:
         """Return a planned row whose study and MPI run have ended."""
-        claim_names = map(claims.resolve, self.options.claim_names)
-        replayed = self.options.full or "bitwise_identical" in claim_names
+        replayed = self.options.full or "bitwise_identical" in self.options.claim_names
         job = table.job(plan.spec, study.step_size)
         outcome = _outcome(job, study.simulation, under_mpi, replayed)
         bsp = self.baseline_of(table, plan.spec)

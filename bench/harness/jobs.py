@@ -17,6 +17,7 @@ from bench.harness.arithmetic import GPU_FINGERPRINT, ROUNDING_NOTE, TOLERANCE, 
 from bench.harness.wrappers import Trace
 from mpiddl.arrays import Array, on_host
 from mpiddl.comm.simulated import Network
+from mpiddl.event_log import EVENT_FIELDS
 from mpiddl.problems import to_device
 from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
@@ -163,6 +164,12 @@ def timing_dependent(run: Run) -> bool:
 def traffic_may_lag(run: Run) -> bool:
     """Return whether a round's messages may be sent after its snapshot (except the last one)."""
     return timing_dependent(run) or run.variant.sync.staleness > 0
+
+
+def event_column(outcome: Outcome, column: str) -> Array:
+    """Return a column of a run's event log, such as the delay of every push."""
+    assert outcome.event_log is not None
+    return outcome.event_log[:, EVENT_FIELDS.index(column)]
 
 
 def exposed_fraction(times: Iterable[tuple[float, float]]) -> float:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from bench.harness.variants import VariantSpec
 from bench.options import FolderOptions
 from bench.options.data import DataOptions
+from mpiddl.system import extras
 
 # The options that only some parts of the default run read: the field, and those parts.
 PART_OPTIONS = {
@@ -54,6 +55,4 @@ class QuestionOptions(DataOptions, FolderOptions):
     @property
     def claim_names(self) -> tuple[str, ...]:
         """The names of the claims to test."""
-        from mpiddl_extras.experiments import claims  # deferred: only `run` needs the claims
-
-        return tuple(claims) if self.claims is None else self.claims
+        return tuple(extras.load("bench --claims").claims) if self.claims is None else self.claims

@@ -11,11 +11,10 @@ from pathlib import Path
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from mpiddl_extras.experiments import ClaimBudget, claims, verdicts
 from bench.harness import variants
 from bench.harness.device import require_device
 from bench.harness.header import peak_memory_mb, print_header
-from bench.harness.jobs import Job, validate_jobs
+from bench.harness.jobs import validate_jobs
 from bench.harness.network import on_hosts, resolve_network
 from bench.harness.pool import rank_pool
 from bench.harness.root import communicator, exclusive_folder, from_root
@@ -26,6 +25,7 @@ from bench.output.console import Progress, open_console
 from bench.output.files import new_folder
 from bench.perfmodel.cluster import NamedNetwork
 from bench.question import Experiment, Request
+from bench.run.claims import RequestedClaims
 from bench.run.options import RunOptions
 from bench.run.questions import prepare
 from bench.run.replacing import check_run_folder
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from bench.report.pictures import Drawing
     from bench.run.results import RunOutput
     from mpiddl.comm.mpi import MPICommunicator
+    from mpiddl.comm.simulated import Network
 
 MEASURE_ON_HOSTS = (
     "This job's step times are simulated. To measure them on these hosts, launch "
@@ -93,13 +94,6 @@ def with_folder(comm: MPICommunicator, options: Saving, console: Any) -> Saving:
     return replace(options, out=from_root(comm, create))
 
 
-def _claim_jobs(options: RunOptions, budget: ClaimBudget) -> list[Job]:
-    """Return the claims' validated jobs; this takes seconds, so check the variants first."""
-    jobs = [job for name in options.claim_names for job in claims[name].jobs(budget)]
-    validate_jobs(jobs)
-    return jobs
-
-
 def _draw(drawing: Drawing) -> Markup:
     return drawing()
 
@@ -118,14 +112,14 @@ def _ask(name: str, experiment: Experiment, runner: JobRunner, results: RunOutpu
 
 
 def _run_parts(
-    comm: MPICommunicator, options: RunOptions, network: NamedNetwork, budget: ClaimBudget
+    comm: MPICommunicator, options: RunOptions, network: NamedNetwork, flat_network: Network
 ) -> int:
     """Make the tables and test the claims; return the exit code on rank 0."""
     # Check all input before any training.
     request = Request(comm, options, network)
     experiments = {name: prepare(name, request) for name in options.run_parts}
     cell_runs = _plan_cells(options, network)
-    claim_jobs = _claim_jobs(options, budget)
+    claims = RequestedClaims(options, comm.size, flat_network)
 
     trains_on_device = any(one.trains_on_device for one in experiments.values())
     console, machine = print_header(
@@ -154,17 +148,17 @@ def _run_parts(
         progress.prints_lines = True  # the tables have ended
         if cell_runs is not None:
             _compare_cells(runner, cell_runs, network, results)
-        runner.run("claims", claim_jobs)
+        runner.run("claims", claims.jobs)
         progress.prints_lines = False
 
         # Rank 0 writes the report, and the other ranks draw its plots.
         progress.stage("writing the report", 1)
-        schedules = timelines(comm, budget.network) if options.out and not options.only else []
+        schedules = timelines(comm, flat_network) if options.out and not options.only else []
         memory = _memory(comm)
         with rank_pool(comm, _draw) as pool:
             if results is None:
                 return 0
-            claim_verdicts = [*verdicts(options.claim_names, runner.outcomes, budget)]
+            claim_verdicts = claims.verdicts(runner.outcomes)
             return results.finish(
                 claim_verdicts, schedules, pool.map, stages=runner.seconds, **memory
             )
@@ -191,10 +185,9 @@ def run(options: RunOptions) -> None:
         if options.out is not None:
             from_root(comm, partial(check_run_folder, options.out, options))
         network = resolve_network(comm, options.network)
-        budget = ClaimBudget(comm.size, options.seeds, options.seed, network.network, options.quick)
-        # Claims and timelines keep the budget's network, in which each rank has its own link.
+        flat_network = network.network  # of claims and timelines: each rank has its own link
         network = on_hosts(network, variants.ranks_per_host(options.variant_specs))
-        code = _run_parts(comm, options, network, budget)
+        code = _run_parts(comm, options, network, flat_network)
         if comm.rank == 0 and len(set(getattr(comm, "hosts", ()))) > 1:
             open_console().print(MEASURE_ON_HOSTS, markup=False, soft_wrap=True)
     if code:

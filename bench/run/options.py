@@ -30,6 +30,7 @@ from bench.options.values import (
 from bench.run import questions
 from mpiddl.problems import problems
 from mpiddl.registry import unknown_message
+from mpiddl.system import extras
 from mpiddl.system.validation import MAX_SIMULATED_RANKS
 
 
@@ -157,11 +158,10 @@ def _text_and_variant(text: str) -> tuple[str, VariantSpec]:
 def _claims(text: str) -> tuple[str, ...] | None:
     if text in ("all", "none"):
         return None if text == "all" else ()
-    from mpiddl_extras.experiments import claims  # deferred: only needed to validate names
-
+    claims = extras.load("bench --claims").claims
     for name in parse_names(text):
         claims[name]  # raises for an unknown name
-    return tuple(dict.fromkeys(parse_names(text)))
+    return tuple(dict.fromkeys(map(claims.resolve, parse_names(text))))
 
 
 def _run_parts(text: str) -> tuple[str, ...]:

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from bench.harness.jobs import Outcome, stack_traces
+from bench.harness.jobs import Outcome, event_column, stack_traces
 from bench.harness.wrappers import ScaledGradient
 from bench.verify import components
 from bench.verify.spec import TrialSpec
@@ -36,7 +36,6 @@ from mpiddl.synchronization.asp import ASP
 from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
-from mpiddl_extras.experiments import event_column
 from theory.testbed.recursions.events import Arrivals, seeded_arrivals
 from theory.testbed.recursions.views import max_mismatches
 

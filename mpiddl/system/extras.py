@@ -14,6 +14,7 @@ PARTS = {  # MODULE or MODULE:NAME in that package
     "theory show": "claims.show:main",  # adds rules, variants and claims to the theorems
     "theory ask, check": "logs.cli",
     "bench --only bounds": "rules.commands.bounds.command:check_bounds",
+    "bench --claims": "experiments",
     "bench rule": "rules.commands.rule.command:rule",
     "bench rule options": "rules.commands.rule.options:RuleOptions",
     "bench advise": "planning.advise.command:advise",

@@ -24,15 +24,15 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 import numpy as np
 
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Subject, Verdict, check_bound
+from bench.harness.judge import Verdict
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
-from mpiddl.event_log import EVENT_FIELDS
 from mpiddl.problems import Problem
 from mpiddl.registry import Registry
 from mpiddl.train import Run
 from mpiddl.variant import Variant
+from mpiddl_extras.experiments.judge import Subject, check_bound
 
 if TYPE_CHECKING:
     from theory.theorem import Theorem
@@ -127,12 +127,6 @@ def make_run(
 ) -> Run:
     """Return a run of the variant string `text`, by default with a snapshot after every round."""
     return Run(Variant.parse(text), problem, rounds, eval_every, **more)
-
-
-def event_column(outcome: Outcome, column: str) -> Array:
-    """Return a column of a run's event log, such as the delay of every push."""
-    assert outcome.event_log is not None
-    return outcome.event_log[:, EVENT_FIELDS.index(column)]
 
 
 def loss_gaps(outcome: Outcome) -> Array:

@@ -14,7 +14,7 @@ from functools import cache
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, check_equal
+from bench.harness.judge import Verdict
 from bench.output.series import prediction_plot
 from bench.perfmodel.cluster import Cluster
 from bench.perfmodel.workload import Layer, Workload
@@ -22,6 +22,7 @@ from mpiddl.comm.simulated import Network
 from mpiddl.problems import problem
 from mpiddl.stragglers import Constant
 from mpiddl_extras.experiments import DEFAULT_WORKERS, Claim, ClaimBudget, make_run, register
+from mpiddl_extras.experiments.judge import Subject, check_equal
 from mpiddl_extras.planning.model.collectives import allreduce_costs
 from mpiddl_extras.planning.model.methods import Method, Scenario, candidate_compressors
 from mpiddl_extras.planning.model.ranking import (

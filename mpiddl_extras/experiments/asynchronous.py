@@ -16,8 +16,8 @@ from functools import partial
 
 import numpy as np
 
-from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Subject, Verdict, check_attained, check_bound, require_control_fails
+from bench.harness.jobs import Job, Outcome, Outcomes, event_column
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import isotropic_quadratic
@@ -25,10 +25,15 @@ from mpiddl_extras.experiments import (
     Claim,
     ClaimBudget,
     delayed_errors,
-    event_column,
     find_theorem,
     make_run,
     register,
+)
+from mpiddl_extras.experiments.judge import (
+    Subject,
+    check_attained,
+    check_bound,
+    require_control_fails,
 )
 from mpiddl_extras.experiments.staleness import gradient_seconds
 from theory.common.choices import EQUAL_SPEEDS

@@ -19,14 +19,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import (
-    Subject,
-    Verdict,
-    check_attained,
-    check_equal,
-    require_control_fails,
-    worst,
-)
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
@@ -34,6 +27,13 @@ from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.runtime.record import Curve
 from mpiddl.stragglers import parse
 from mpiddl_extras.experiments import Claim, ClaimBudget, delayed_errors, make_run, register
+from mpiddl_extras.experiments.judge import (
+    Subject,
+    check_attained,
+    check_equal,
+    require_control_fails,
+    worst,
+)
 
 WORKERS = 5
 BACKUPS = 1

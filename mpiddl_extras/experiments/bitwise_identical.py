@@ -12,8 +12,9 @@ from dataclasses import dataclass
 
 from bench.harness.arithmetic import ROUNDING_NOTE, TOLERANCE
 from bench.harness.jobs import Outcomes
-from bench.harness.judge import Subject, Verdict, check_equal, undecided
+from bench.harness.judge import Verdict
 from mpiddl_extras.experiments import Claim, ClaimBudget, register
+from mpiddl_extras.experiments.judge import Subject, check_equal, undecided
 
 
 @register("bitwise_identical")

@@ -11,14 +11,12 @@ Broken if   either count is off by one byte
 from __future__ import annotations
 
 from dataclasses import dataclass
-from fractions import Fraction
 from typing import TYPE_CHECKING
 
-from bench.harness.jobs import Outcome, Outcomes, traffic_may_lag
-from bench.harness.judge import Decision, Subject, Verdict, undecided
-from mpiddl.runtime.record import Curve
-from mpiddl.train import Run
+from bench.harness.jobs import Outcomes
+from bench.harness.judge import Decision, Verdict
 from mpiddl_extras.experiments import Claim, ClaimBudget, register
+from mpiddl_extras.experiments.judge import Subject, undecided
 
 if TYPE_CHECKING:
     from bench.harness.predict import Formula
@@ -39,6 +37,7 @@ class BytesOnTheWire(Claim):
     def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare all snapshots of all runs."""
         from bench.harness.predict import cost_per_round
+        from bench.predictions.traffic import mean_rounds, traffic_matches
 
         formula = self.formula or cost_per_round
         wrong = []
@@ -48,7 +47,7 @@ class BytesOnTheWire(Claim):
             if cost is None:
                 continue
             runs += 1
-            predicted += int(cost.bytes * _mean_rounds(outcome.job.run))
+            predicted += int(cost.bytes * mean_rounds(outcome.job.run))
             sent += outcome.sent
             if not traffic_matches(outcome, cost.messages, cost.bytes):
                 wrong.append(str(outcome.job.run.variant))
@@ -69,29 +68,3 @@ class BytesOnTheWire(Claim):
             decision=decision,
             reason=reason,
         )
-
-
-def _mean_rounds(run: Run) -> Fraction:
-    """Return the mean number of rounds per worker, allowing for workers that stop early."""
-    return Fraction(sum(run.worker_rounds), run.problem.workers)
-
-
-def traffic_matches(outcome: Outcome, messages: int, nbytes: int) -> bool:
-    """Return whether all snapshots match the per-round counts and all bytes arrived.
-
-    With staleness, workers may be mid-round at a snapshot, so only the last one is checked.
-    """
-    run = outcome.job.run
-    rounds = _mean_rounds(outcome.job.run)
-
-    def column_matches(curve: Curve, name: str, total: int) -> bool:
-        if traffic_may_lag(run):
-            return bool(curve[name][-1] == float(total * rounds))
-        return bool((curve[name] == total * curve["clock"]).all())
-
-    curves = [curve for curve in (outcome.curve, outcome.mpi_curve) if curve is not None]
-    return outcome.sent == outcome.received == nbytes * rounds and all(
-        column_matches(curve, name, total)
-        for curve in curves
-        for name, total in (("bytes", nbytes), ("messages", messages))
-    )

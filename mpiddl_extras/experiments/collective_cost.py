@@ -17,12 +17,13 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Subject, Verdict, check_equal
+from bench.harness.judge import Verdict
 from bench.output.series import prediction_plot
 from mpiddl.comm.collectives import allgathers, allreduces
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.variant import Variant
 from mpiddl_extras.experiments import Claim, ClaimBudget, make_run, register
+from mpiddl_extras.experiments.judge import Subject, check_equal
 
 if TYPE_CHECKING:
     from theory.communication.cost import Cost, NumericCost

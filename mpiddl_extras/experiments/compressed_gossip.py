@@ -18,20 +18,19 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import (
-    Decision,
-    Subject,
-    Verdict,
-    check_bound,
-    check_close,
-    require_control_fails,
-    worst,
-)
+from bench.harness.judge import Decision, Verdict
 from bench.harness.wrappers import PureAveraging
 from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, register
+from mpiddl_extras.experiments.judge import (
+    Subject,
+    check_bound,
+    check_close,
+    require_control_fails,
+    worst,
+)
 from theory.common.choices import INITIAL_MODEL_ERROR, INITIAL_SPREAD
 
 WORKERS = 4

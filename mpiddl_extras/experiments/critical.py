@@ -15,8 +15,9 @@ from typing import Any
 
 import numpy as np
 
-from bench.harness.judge import Decision, Subject, Verdict, check_equal, decide
+from bench.harness.judge import Decision, Verdict
 from bench.output.series import LineData, Plot
+from mpiddl_extras.experiments.judge import Subject, check_equal, decide
 
 EXTRA_ERROR = 0.25
 MAX_SEEDS = 4  # maximum per configuration

@@ -18,10 +18,11 @@ from itertools import product
 from math import inf
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict
+from bench.harness.judge import Verdict
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, make_run, register
 from mpiddl_extras.experiments.critical import MAX_SEEDS, GridPoint, WorkerNoiseGrid
 from mpiddl_extras.experiments.critical_staleness import mean_error, problem, tuned_step_size
+from mpiddl_extras.experiments.judge import Subject
 
 RATIOS = (1, 2, 4, 8, 20)  # compression ratios d/k
 ROUNDS = 64

@@ -21,13 +21,14 @@ from typing import Any
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict
-from bench.harness.wrappers import AtMinimum, UnequalCurvature
+from bench.harness.judge import Verdict
 from mpiddl.problems import Problem
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.problems.softplus import Softplus
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, make_run, register
 from mpiddl_extras.experiments.critical import MAX_SEEDS, GridPoint, WorkerNoiseGrid
+from mpiddl_extras.experiments.judge import Subject
+from mpiddl_extras.experiments.wrappers import AtMinimum, UnequalCurvature
 
 STEP_SIZE = 0.1
 CURVATURE_SPREAD = 1 / 3

@@ -21,7 +21,7 @@ from math import inf, isfinite, sqrt
 import numpy as np
 
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Subject, Verdict
+from bench.harness.judge import Verdict
 from mpiddl.problems import Problem
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl_extras.experiments import (
@@ -33,6 +33,7 @@ from mpiddl_extras.experiments import (
     register,
 )
 from mpiddl_extras.experiments.critical import MAX_SEEDS, GridPoint, WorkerNoiseGrid
+from mpiddl_extras.experiments.judge import Subject
 
 STALENESS = (0, 1, 2, 4, 8, 16)
 UPDATES = 48

@@ -14,10 +14,11 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line
 from mpiddl.problems.heta import HeterogeneousQuadratics, rotated_quadratics
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, make_run, register
+from mpiddl_extras.experiments.judge import Subject, check_bound, require_control_fails
 from theory.common.choices import INITIAL_GRAD_ERROR
 
 WORKERS = 4

@@ -23,10 +23,11 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line, mean_line
 from mpiddl.problems.heta import HeterogeneousQuadratics, top1_counterexample
 from mpiddl_extras.experiments import Claim, ClaimBudget, claims, find_theorem, register
+from mpiddl_extras.experiments.judge import Subject, check_bound, require_control_fails
 
 ROUNDS = 200
 SIGMA2 = 0.1

@@ -18,7 +18,7 @@ from functools import partial
 from typing import Any
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, check_exponent
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line, mean_line
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl_extras.experiments import (
@@ -29,6 +29,7 @@ from mpiddl_extras.experiments import (
     rate_exponent,
     register,
 )
+from mpiddl_extras.experiments.judge import Subject, check_exponent
 
 VARIANT = "bsp / allreduce / {} / whole / sgd:{}"
 MULTIPLES = 1, 2, 4, 8  # of `min_rounds`

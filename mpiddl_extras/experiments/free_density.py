@@ -13,11 +13,12 @@ from dataclasses import dataclass
 from functools import partial
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, check_equal
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl_extras.experiments import Claim, ClaimBudget, make_run, register
+from mpiddl_extras.experiments.judge import Subject, check_equal
 
 MIN_WORKERS = 2
 ENTRIES = 4000

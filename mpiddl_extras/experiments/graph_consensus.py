@@ -19,12 +19,13 @@ from functools import partial
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, check_bound, worst
+from bench.harness.judge import Verdict
 from bench.harness.wrappers import ProblemWrapper
 from bench.output.series import LineData, Plot, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, make_run, register
+from mpiddl_extras.experiments.judge import Subject, check_bound, worst
 from mpiddl_extras.experiments.spectral_gap import GRAPHS, SpectralGap, cycle, cycle_lam
 
 WORKERS = 8

@@ -16,11 +16,12 @@ from itertools import product
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Decision, Subject, Verdict, check_equal
+from bench.harness.judge import Decision, Verdict
 from bench.output.series import Plot, line
 from mpiddl.arrays import Array
 from mpiddl.problems.heta import HeterogeneousQuadratics, rotated_quadratics
 from mpiddl_extras.experiments import Claim, ClaimBudget, make_run, register
+from mpiddl_extras.experiments.judge import Subject, check_equal
 
 WORKERS = 6
 ROUNDS = 140

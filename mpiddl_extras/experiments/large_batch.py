@@ -15,10 +15,11 @@ from functools import partial
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, check_close
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, mean_line
 from mpiddl.problems import problem
 from mpiddl_extras.experiments import Claim, ClaimBudget, register
+from mpiddl_extras.experiments.judge import Subject, check_close
 
 WORKERS = 8
 STEPS = 256

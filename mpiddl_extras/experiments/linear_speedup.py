@@ -14,11 +14,12 @@ from dataclasses import dataclass
 from functools import partial
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, check_exponent
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line, mean_line
 from mpiddl.problems import Problem
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, rate_exponent, register
+from mpiddl_extras.experiments.judge import Subject, check_exponent
 
 VARIANT = "bsp / allreduce / identity / whole / sgd:0.5"
 STEP_SIZE = 0.5

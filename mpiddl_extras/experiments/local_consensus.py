@@ -15,11 +15,12 @@ from functools import partial
 import numpy as np
 
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Subject, Verdict, check_bound
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.nonconvex import NonConvex
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, register
+from mpiddl_extras.experiments.judge import Subject, check_bound
 
 WORKERS = 4
 STEPS = 160

@@ -14,10 +14,11 @@ from functools import partial
 import numpy as np
 
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Subject, Verdict, check_bound, require_control_fails
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line, mean_line
 from mpiddl.problems.softplus import Softplus
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, register
+from mpiddl_extras.experiments.judge import Subject, check_bound, require_control_fails
 
 WORKERS = 4
 STEPS = 160

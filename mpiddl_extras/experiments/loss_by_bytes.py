@@ -17,10 +17,11 @@ from functools import cache
 import numpy as np
 
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Subject, Verdict, check_bound, worst
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, mean_line
 from mpiddl.problems import Problem, problem
 from mpiddl_extras.experiments import Claim, ClaimBudget, loss_gaps, register
+from mpiddl_extras.experiments.judge import Subject, check_bound, worst
 
 WORKERS = 4
 BATCH = 128

@@ -18,11 +18,12 @@ from typing import Any
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, check_exponent
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line, mean_line
 from mpiddl.problems import Problem
 from mpiddl.problems.huber import PseudoHuber
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, register
+from mpiddl_extras.experiments.judge import Subject, check_exponent
 
 WORKERS = (7, 15, 31)
 ROUNDS = 16

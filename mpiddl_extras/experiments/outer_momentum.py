@@ -18,11 +18,12 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Decision, Subject, Verdict, check_equal
+from bench.harness.judge import Decision, Verdict
 from bench.output.series import Plot, line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import shifted_quadratics
 from mpiddl_extras.experiments import Claim, ClaimBudget, make_run, register
+from mpiddl_extras.experiments.judge import Subject, check_equal
 
 WORKERS = 4
 PERIOD = 4

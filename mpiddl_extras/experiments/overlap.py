@@ -19,12 +19,13 @@ from itertools import product
 import numpy as np
 
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Subject, Verdict, check_bound, worst
+from bench.harness.judge import Verdict
 from bench.harness.timelines.model import schedule_runs, two_worker_costs
 from bench.output.series import Plot, line
 from mpiddl.comm.simulated import Network
 from mpiddl.schedule import schedules
 from mpiddl_extras.experiments import Claim, ClaimBudget, check_ratio, register
+from mpiddl_extras.experiments.judge import Subject, check_bound, worst
 
 # Transfer time / total latency, and gradient time / message time.
 TRANSFER_RATIOS = {"short": 0.1, "long": 3.0}

@@ -18,7 +18,7 @@ from typing import Any
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, check_equal
+from bench.harness.judge import Verdict
 from bench.harness.wrappers import PureAveraging
 from bench.output.series import Plot, line
 from mpiddl.architecture import architectures
@@ -26,6 +26,7 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, make_run, register
+from mpiddl_extras.experiments.judge import Subject, check_equal
 
 GRAPHS = (
     "complete",

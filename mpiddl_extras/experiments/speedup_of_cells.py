@@ -24,8 +24,8 @@ from typing import Any
 
 import numpy as np
 
-from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Decision, Subject, Verdict, check_exponent, decide, undecided, worst
+from bench.harness.jobs import Job, Outcome, Outcomes, event_column
+from bench.harness.judge import Decision, Verdict
 from bench.output.series import Plot, line, mean_line
 from bench.perfmodel.cluster import NETWORKS
 from mpiddl.problems import Problem
@@ -38,11 +38,11 @@ from mpiddl_extras.experiments import (
     ClaimBudget,
     check_ratio,
     delayed_errors,
-    event_column,
     find_theorem,
     rate_exponent,
     register,
 )
+from mpiddl_extras.experiments.judge import Subject, check_exponent, decide, undecided, worst
 from theory.testbed.recursions.events import Delays
 
 # A cell is one synchronization mode on one architecture.

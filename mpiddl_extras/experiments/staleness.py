@@ -13,12 +13,13 @@ from functools import partial
 
 import numpy as np
 
-from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Decision, Subject, Verdict, check_equal
+from bench.harness.jobs import Job, Outcomes, event_column
+from bench.harness.judge import Decision, Verdict
 from bench.output.series import LineData, Plot, line
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.runtime.record import COLUMNS
-from mpiddl_extras.experiments import Claim, ClaimBudget, event_column, make_run, register
+from mpiddl_extras.experiments import Claim, ClaimBudget, make_run, register
+from mpiddl_extras.experiments.judge import Subject, check_equal
 from theory.testbed.recursions.events import SPEED_MODELS, Durations, Ints
 
 WORKERS = 3

@@ -16,11 +16,12 @@ from functools import partial
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, check_attained, require_control_fails, worst
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line, mean_line
 from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl_extras.experiments import Claim, ClaimBudget, delayed_errors, register
+from mpiddl_extras.experiments.judge import Subject, check_attained, require_control_fails, worst
 
 WORKERS = 2
 DIM = 200

@@ -22,7 +22,7 @@ from math import inf, nan
 import numpy as np
 
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import Decision, Subject, Verdict, check_bound, worst
+from bench.harness.judge import Decision, Verdict
 from bench.harness.sweep import cached_problem
 from bench.output.series import Plot, line, mean_line
 from mpiddl.architecture import architectures
@@ -31,6 +31,7 @@ from mpiddl.stragglers import ComputeTimes, completed_rounds, parse
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 from mpiddl_extras.experiments import Claim, ClaimBudget, check_ratio, claims, loss_gaps, register
+from mpiddl_extras.experiments.judge import Subject, check_bound, worst
 
 WORKERS = 8
 STEP_SIZE = 0.2

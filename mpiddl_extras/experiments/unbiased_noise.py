@@ -16,17 +16,16 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from bench.harness.jobs import Job, Outcome, Outcomes
-from bench.harness.judge import (
-    Decision,
+from bench.harness.judge import Decision, Verdict
+from bench.output.series import LineData, Plot, line, mean_line
+from mpiddl.problems.quadratic import isotropic_quadratic
+from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, register
+from mpiddl_extras.experiments.judge import (
     Subject,
-    Verdict,
     check_attained,
     check_bound,
     require_control_fails,
 )
-from bench.output.series import LineData, Plot, line, mean_line
-from mpiddl.problems.quadratic import isotropic_quadratic
-from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, register
 
 WORKERS = 4
 ROUNDS = 120

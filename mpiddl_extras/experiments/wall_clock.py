@@ -20,8 +20,7 @@ from math import ceil, inf, isfinite
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, worst
-from bench.harness.wrappers import UnequalCurvature
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line
 from mpiddl.arrays import Array
 from mpiddl.comm.simulated import Network
@@ -35,6 +34,8 @@ from mpiddl_extras.experiments import (
     make_run,
     register,
 )
+from mpiddl_extras.experiments.judge import Subject, worst
+from mpiddl_extras.experiments.wrappers import UnequalCurvature
 
 N = 4
 DIM = 200

@@ -13,10 +13,11 @@ from math import sqrt
 import numpy as np
 
 from bench.harness.jobs import Job, Outcomes
-from bench.harness.judge import Subject, Verdict, check_equal
+from bench.harness.judge import Verdict
 from bench.output.series import Plot, line
 from mpiddl.problems.huber import Huber
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, make_run, register
+from mpiddl_extras.experiments.judge import Subject, check_equal
 
 WORKERS = 4
 ROUNDS = 40

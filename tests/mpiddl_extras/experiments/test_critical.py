@@ -7,12 +7,13 @@ from math import inf
 import numpy as np
 import pytest
 
-from bench.harness.judge import Decision, Subject
-from bench.harness.wrappers import AtMinimum, UnequalCurvature
+from bench.harness.judge import Decision
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.problems.softplus import Softplus
 from mpiddl_extras.experiments.critical import GridPoint, judge_points, plot_critical
 from mpiddl_extras.experiments.critical_staleness import DELTA, HORIZON, tuned_step_size
+from mpiddl_extras.experiments.judge import Subject
+from mpiddl_extras.experiments.wrappers import AtMinimum, UnequalCurvature
 from theory.catalogue import THEOREMS
 from theory.testbed.bias import HeterogeneousCurvature as Exact
 

@@ -5,20 +5,19 @@ from math import nan
 import numpy as np
 import pytest
 
-from bench.harness.judge import (
-    Decision,
+from bench.harness.judge import Decision, format_prediction
+from bench.output.series import MAX_POINTS, line, mean_line
+from mpiddl_extras.experiments.judge import (
     Subject,
     check_attained,
     check_bound,
     check_close,
     check_equal,
     check_exponent,
-    format_prediction,
     require_control_fails,
     undecided,
     worst,
 )
-from bench.output.series import MAX_POINTS, line, mean_line
 
 SUBJECT = Subject("a claim", "a theorem")
 X = [1.0, 2.0, 4.0, 8.0]
