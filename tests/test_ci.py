@@ -1,8 +1,9 @@
-"""The phase `pytorch` of .ci/run, with stand-ins for every program that installs or tests."""
+"""The phases `pytorch` and `wall` of .ci/run, with stand-ins for what installs or tests."""
 
 import os
 import shutil
 import subprocess
+import venv
 
 import pytest
 
@@ -73,3 +74,46 @@ def test_the_phase_fails_if_it_cannot_read_the_version(tmp_path):
     done, calls = run_phase(tmp_path, "2.16.0", 'RENAMED = "2.16"\n')
     assert done.returncode != 0
     assert "pytest" not in calls
+
+
+def run_wall(root, core="", **variables):
+    """Run .ci/wall in a mock project with an editable install. Each job only imports `core`."""
+    for folder in ".ci", "mpiddl/reference", "mpiddl_extras", "theory", "bench":
+        (root / folder).mkdir(parents=True)
+    for file in "Makefile", "setup.cfg", "pyproject.toml", "mpiddl_extras/__init__.py":
+        (root / file).touch()
+    shutil.copy(ROOT / ".ci/wall", root / ".ci")
+    (root / "mpiddl/__init__.py").write_text(core)
+    (root / "mpiddl/reference/qsgd.py").write_text('if __name__ == "__main__": pass')
+
+    venv.create(root / "env", symlinks=True)
+    (packages,) = root.glob("env/lib/python*/site-packages")
+    (packages / "__editable__.mpiddl-1.pth").write_text(str(root))
+    for program in "make", "mpirun":
+        (root / "env/bin" / program).write_text('#!/bin/sh\necho "$*"\npython -c "import mpiddl"')
+        (root / "env/bin" / program).chmod(0o755)
+
+    command = ["bash", root / ".ci/wall", "env", "out/wall"]
+    variables["PATH"] = os.environ["PATH"]
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=HANG)
+    assert (packages / "__editable__.mpiddl-1.pth").read_text() == str(root)
+    return done
+
+
+def test_the_wall_runs_every_part_of_the_core(tmp_path):
+    done = run_wall(tmp_path)
+    assert done.returncode == 0, done.stderr
+    for part in "train.py", "reference.qsgd", "check_program", "bench", "verify-theory":
+        assert part in done.stdout
+
+
+def test_the_wall_fails_if_the_core_imports_the_extras(tmp_path):
+    done = run_wall(tmp_path, core="import mpiddl_extras")
+    assert done.returncode != 0
+    assert "No module named 'mpiddl_extras'" in done.stderr
+
+
+def test_the_wall_fails_if_the_copy_can_reach_the_extras(tmp_path):
+    done = run_wall(tmp_path, PYTHONPATH=str(tmp_path))
+    assert done.returncode != 0
+    assert str(tmp_path / "mpiddl_extras") in done.stderr
