@@ -78,7 +78,7 @@ class CriticalDensity(Claim):
 
 def predicted(n: int, sigma2: float, density: float) -> tuple[float, float]:
     """Return the bound (inf where it does not apply) and the exact error."""
-    from theory.testbed.exact.noise import random_mask_distances
+    from mpiddl_extras.experiments.exact.masks import random_mask_distances
 
     theorem = find_theorem("ef-sgd-nonconvex")
     step_size = tuned_step_size(n, sigma2)

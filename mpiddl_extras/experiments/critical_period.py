@@ -123,7 +123,7 @@ def _iid_bound(n: int, sigma2: float, H: int) -> float:
 
 def _non_iid_prediction(n: int, sigma2: float, H: int) -> tuple[float, float]:
     """Return the bound, and the exact error: the squared bias plus the variance."""
-    from theory.testbed.bias import HeterogeneousCurvature as Exact
+    from mpiddl_extras.experiments.exact.curvature import HeterogeneousCurvature as Exact
 
     analysis = Exact(n, CURVATURE_SPREAD, 1.0, sigma2)
     mean, variance = analysis.moments(H, STEPS, STEP_SIZE)

@@ -1,7 +1,7 @@
 """Below a network-dependent density, the next gradient computation hides all communication.
 
-Theorem     theory.rates.tradeoffs: the largest density whose all-gather takes no
-            longer than a gradient
+Theorem     theory.rates.tradeoffs: the largest density whose all-gather takes no longer than a
+            gradient
 Problem     any; top-k with error feedback, applied one round late (Pipe-SGD:
             ssp:1 / allreduce / ef+topk:k/b), on the benchmark's network. A gradient takes as long
             as sending the fraction `HIDDEN_FRACTION` of the uncompressed bytes

@@ -161,8 +161,8 @@ def _exchange_seconds(parameter: str, value: int) -> float:
 
 def exact_errors(parameter: str, value: int) -> Array:
     """Return E|x|^2 after every round."""
-    from theory.testbed.bias import HeterogeneousCurvature as Exact
-    from theory.testbed.exact.noise import random_mask_distances
+    from mpiddl_extras.experiments.exact.curvature import HeterogeneousCurvature as Exact
+    from mpiddl_extras.experiments.exact.masks import random_mask_distances
 
     if parameter == "H":
         analysis = Exact(N, CURVATURE_SPREAD, 1.0, SIGMA2)

@@ -12,10 +12,10 @@ from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.problems.softplus import Softplus
 from mpiddl_extras.experiments.critical import GridPoint, judge_points, plot_critical
 from mpiddl_extras.experiments.critical_staleness import DELTA, HORIZON, tuned_step_size
+from mpiddl_extras.experiments.exact.curvature import HeterogeneousCurvature as Exact
 from mpiddl_extras.experiments.judge import Subject
 from mpiddl_extras.experiments.wrappers import AtMinimum, UnequalCurvature
 from theory.catalogue import THEOREMS
-from theory.testbed.bias import HeterogeneousCurvature as Exact
 
 SUBJECT = Subject("a claim", "a theorem")
 VALUES = (1, 2, 4, 8)

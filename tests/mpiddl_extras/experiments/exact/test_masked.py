@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from theory.testbed.exact.noise import random_mask_distances
+from mpiddl_extras.experiments.exact.masks import random_mask_distances
 
 
 def recursion(n: int, q: float, gam: float, sigma2: float, T: int, keep: bool) -> np.ndarray:

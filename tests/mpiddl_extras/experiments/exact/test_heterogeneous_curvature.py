@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from theory.testbed.bias import HeterogeneousCurvature
+from mpiddl_extras.experiments.exact.curvature import HeterogeneousCurvature
 from theory.testbed.exact.moments import moments
 from theory.testbed.trial import Trial
 

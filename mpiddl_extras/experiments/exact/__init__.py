@@ -1,0 +1,1 @@
+"""The exact moments with which some experiments compare their runs."""
