@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
-ANSWERS = Path(__file__).resolve().parents[1] / "docs/course/answers.md"
+COURSE = Path(__file__).resolve().parents[1] / "docs/course"
 
 
 def blocks(text: str, *languages: str) -> list[str]:
@@ -32,8 +32,14 @@ def has_numbers(text: str, *numbers: object) -> bool:
     return all(str(number) in written for number in numbers)
 
 
+def lesson(number: int) -> str:
+    """The lesson that the course's first page links under this number."""
+    (name,) = set(re.findall(rf"\(({number}-[\w-]+\.md)", (COURSE / "index.md").read_text("utf-8")))
+    return (COURSE / name).read_text("utf-8")
+
+
 def answers_to(title: str) -> str:
     """The section of the course's answers whose heading starts with `title`."""
-    sections = ANSWERS.read_text("utf-8").split("\n## ")
+    sections = (COURSE / "answers.md").read_text("utf-8").split("\n## ")
     (section,) = (section for section in sections if section.startswith(title))
     return section

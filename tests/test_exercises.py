@@ -6,17 +6,12 @@ import re
 import pytest
 
 from mpiddl import check_rate
-from tests.code_blocks import answers_to, blocks, commands, has_numbers
+from tests.code_blocks import answers_to, blocks, commands, has_numbers, lesson
 from tests.launcher import ROOT, launch
 from tests.mpiddl.reference.demo_driver import run_demos
 from tests.sampling import sweep
 
 pytestmark = pytest.mark.slow
-
-
-def lesson(number):
-    (path,) = ROOT.glob(f"docs/course/{number}-*.md")
-    return path.read_text("utf-8")
 
 
 def answer(number):
@@ -131,36 +126,17 @@ def test_6_a_smaller_step_helps_only_with_error_feedback(feedback):
     assert has_numbers(answer(6), f"{demos[0.1].error:.2g}", f"{demos[0.05].error:.2g}")
 
 
-def test_7_small_steps_do_not_cure_the_wrong_divisor(tmp_path):
-    file = tmp_path / "mine.py"
-    file.write_text(blocks(lesson(7), "python")[1].replace("(period * lr)", "lr"))
-    printed = run(1, "bench", "rule", file, "--workers", 4, "--out", tmp_path, code=1)
-    assert "UNSTABLE at step size 0.3; small step sizes are unstable" in printed
-    stable = re.search(r"unlike lr = (\S+),", printed)[1]
-    assert has_numbers(answer(7), stable)
-
-
-def test_7_equal_data_hide_the_slip_but_a_proof_shows_it(tmp_path):
-    faulty, correct = tmp_path / "faulty.py", tmp_path / "correct.py"
-    faulty.write_text(blocks(lesson(7), "python")[0])
-    correct.write_text(blocks(lesson(7), "python")[1])
-    printed = run(4, "bench", "rule", faulty, "--sharding", "replicated", "--out", tmp_path)
-    assert "no bias on these data" in printed
-    assert "sigma² no bias" not in run(1, "theory", "prove", faulty)
-    assert "sigma² no bias" in run(1, "theory", "prove", correct)
-
-
-def test_8_the_times_of_a_round():
+def test_7_the_times_of_a_round():
     names = {}
-    exec(blocks(lesson(8), "python")[0].partition("\nfor ")[0], names)
+    exec(blocks(lesson(7), "python")[0].partition("\nfor ")[0], names)
 
     def took(*arguments):
         return f"{names['milliseconds'](*arguments):.2f}"
 
     server, ring = "ps:servers=1", "allreduce:ring"
-    assert has_numbers(answer(8), took(server, 16, 16_000), took(ring, 16, 16_000))
-    assert has_numbers(answer(8), took(server, 16, 32_000), took(ring, 16, 32_000))
-    assert has_numbers(answer(8), took("ps", 4, 10**6), took(server, 4, 10**6))
+    assert has_numbers(answer(7), took(server, 16, 16_000), took(ring, 16, 16_000))
+    assert has_numbers(answer(7), took(server, 16, 32_000), took(ring, 16, 32_000))
+    assert has_numbers(answer(7), took("ps", 4, 10**6), took(server, 4, 10**6))
 
 
 @pytest.mark.sampled(most=1)
@@ -174,54 +150,40 @@ def test_8_the_times_of_a_round():
         ("fused:16KB", "2e-5,2e-7", 2),
     ],
 )
-def test_9_the_times_of_the_schedules(schedule, network, digits, tmp_path):
-    words = [word.replace("whole", schedule) for word in command_of(9, "trace")]
+def test_8_the_times_of_the_schedules(schedule, network, digits, tmp_path):
+    words = [word.replace("whole", schedule) for word in command_of(8, "trace")]
     printed = run(1, *words, "--network", network, "--json", tmp_path / "trace.json")
     milliseconds = 1000 * float(re.search(r"(\S+) s on", printed)[1])
-    assert has_numbers(answer(9), f"{milliseconds:.{digits}f}")
+    assert has_numbers(answer(8), f"{milliseconds:.{digits}f}")
 
 
-def test_9_the_batch_that_hides_communication():
-    row = re.search(r"^\| `bert_large` \| (\d+) .* (\d+) ms \| (\d+) ms", lesson(9), re.M)
+def test_8_the_batch_that_hides_communication():
+    row = re.search(r"^\| `bert_large` \| (\d+) .* (\d+) ms \| (\d+) ms", lesson(8), re.M)
     batch, backward, communication = map(int, row.groups())
     needed = batch * communication / backward
-    assert has_numbers(answer(9), batch, communication, backward, round(needed))
+    assert has_numbers(answer(8), batch, communication, backward, round(needed))
 
 
 @pytest.mark.parametrize("index", sweep(quick=[0], full=[0, 1]))
-def test_10_the_factor_grows_with_the_period(index):
-    name = re.findall(r"`(local_sgd:period=\d)`", lesson(10))[index]
+def test_9_the_factor_grows_with_the_period(index):
+    name = re.findall(r"`(local_sgd:period=\d)`", lesson(9))[index]
     printed = run(1, "theory", "prove", name, "--losses", "nonconvex")
-    assert has_numbers(answer(10), re.search(r"\+ (\S+) \(lr L\)² zeta²", printed)[1])
+    assert has_numbers(answer(9), re.search(r"\+ (\S+) \(lr L\)² zeta²", printed)[1])
 
 
-def test_10_scaffold_s_term_for_different_data_fades():
-    rule = re.search(r"Prove `(\w+)`\. Which term", lesson(10))[1]
+def test_9_scaffold_s_term_for_different_data_fades():
+    rule = re.search(r"Prove `(\w+)`\. Which term", lesson(9))[1]
     printed = run(1, "theory", "prove", rule, "--losses", "nonconvex")
     assert re.findall(r"\(lr L\)² zeta²( / T)?", printed) == [" / T"]
     assert "no assumption on the workers' data" in printed
 
 
-def test_10_top_k_keeps_a_floor(tmp_path):
+def test_9_top_k_keeps_a_floor(tmp_path):
     file = tmp_path / "mine.py"
-    update = re.search(r"`(state.x -= .*compress.*)`", lesson(10))[1]
+    update = re.search(r"`(state.x -= .*compress.*)`", lesson(9))[1]
     file.write_text(f"def top_k(worker, state, lr):\n    {update}\n")
-    floor = re.search(r"a floor of `(.*?)`", answer(10))[1]
+    floor = re.search(r"a floor of `(.*?)`", answer(9))[1]
     assert floor in run(1, "theory", "prove", file, "--losses", "nonconvex")
-
-
-def test_11_scaffold_gains_nothing_on_equal_data_and_fails_at_a_large_step():
-    pytest.importorskip("torch")
-
-    def losses(options):
-        job = launch(4, ["-m", "mpiddl.examples.torch_rule", *options.split()], 900)
-        assert job.code == 0, job.all
-        return [float(row.split()[2]) for row in job.out.splitlines()[1:]]
-
-    equal_data, large_step = re.findall(r"`(.*?--lr \S+)`", lesson(11))
-    assert losses(equal_data) == pytest.approx([0.03, 0.03], abs=0.015)
-    fedavg, scaffold = losses(large_step)
-    assert not scaffold < 3 * fedavg  # or it is NaN
 
 
 @pytest.mark.usefixtures("ample_budget")
@@ -242,8 +204,8 @@ def test_the_notebook_runs_after_its_exercise(capsys):
 
 
 def test_the_claimed_speed_up_needs_the_ranges_of_the_answer():
-    *_, method, _, claim, _, given = command_of(10, "--claim")
+    *_, method, _, claim, _, given = command_of(9, "--claim")
     assert check_rate(method, claim, given).verdict == "CONTRADICTED"
 
-    ranges = re.findall(r"`(\w+, T >= .*?)`", answer(10))
+    ranges = re.findall(r"`(\w+, T >= .*?)`", answer(9))
     assert [check_rate(method, claim, given).verdict for given in ranges] == ["FOLLOWS"] * 2

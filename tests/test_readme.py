@@ -48,23 +48,6 @@ def missing(shown, printed):
     return [line for line in lines if normalize(line) not in normalize(printed)]
 
 
-def test_the_first_program_and_its_change_print_what_is_shown(tmp_path: Path):
-    page = guide("index")
-    source = (ROOT / re.search(r"^cp (\S+) fedavg.py", page, re.MULTILINE)[1]).read_text("utf-8")
-    file = tmp_path / "fedavg.py"
-
-    def printed_by(program):
-        file.write_text(program, "utf-8")
-        return run("python fedavg.py", replace={"fedavg.py": str(file)}, page=page)
-
-    old, new = re.search(r"replace\s`(.*?)` by `(.*?)`", page).groups()
-    before, after = re.findall(r"```text\n(mean squared error.*?)```", page, re.DOTALL)
-    printed = printed_by(source)
-    assert not missing(before, printed)
-    assert missing(after, printed)
-    assert not missing(after, printed_by(source.replace(old, new)))
-
-
 def test_the_quick_bench_prints_the_rows_that_are_shown(tmp_path: Path):
     page = guide("index")
     printed = run("--quick", "--out", str(tmp_path), page=page)
@@ -131,24 +114,6 @@ def test_the_table_of_rates_is_the_generated_one():
 def test_the_taste_prints_the_rows_that_are_shown(tmp_path: Path):
     printed = run("--problem", "--out", str(tmp_path), page=guide("study/bench"))
     assert not missing(block("text", "HOLDS: theory", guide("study/bench")), printed)
-
-
-def test_the_reference_program_prints_what_the_course_shows():
-    page = guide("course/index")
-    assert not missing(block("text", "scaffold", page), run("run_rules", page=page))
-
-
-def test_the_lesson_with_pytorch_gets_its_theorem_and_its_first_rows():
-    pytest.importorskip("torch")
-    page = guide("course/11-proof-to-network")
-    assert not missing(block("text", "zeta²", page), run("theory prove", page=page))
-
-    def losses(table):
-        return [float(loss) for loss in re.findall(r"^\w+ +0\.1 +(\S+)", table, re.MULTILINE)]
-
-    printed = run("torch_rule", "--lr", "0.1", page=page)
-    fedavg, scaffold = losses(block("text", "accuracy", page))
-    assert losses(printed) == pytest.approx([fedavg, scaffold], abs=0.015)
 
 
 def test_lint_covers_the_projects_code_but_not_the_readers_file():

@@ -49,7 +49,7 @@ from tests.launcher import ROOT, launch
 from tests.test_readme import missing
 from theory.communication.cost import ALLREDUCE
 
-LESSON = (ROOT / "docs/course/12-which-is-fastest.md").read_text("utf-8")
+LESSON = (ROOT / "docs/course/10-which-is-fastest.md").read_text("utf-8")
 SYNCHRONOUS = [name for name, method in METHODS.items() if method.has_equal_rounds]
 
 

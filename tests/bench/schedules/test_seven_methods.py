@@ -41,7 +41,7 @@ def test_the_lesson_shows_the_table_and_claims_what_it_shows():
     records = table(WORKERS)
     assert {record.verdict for record in records} == {"HOLDS"}
     assert all(record.least <= record.measured for record in records)
-    assert "\n".join(printed(records)) in (ROOT / "docs/course/9-overlap.md").read_text("utf-8")
+    assert "\n".join(printed(records)) in (ROOT / "docs/course/8-overlap.md").read_text("utf-8")
 
     resnet = {record.method: record.measured for record in records[:7]}
     bert = {record.method: record.measured for record in records[7:14]}

@@ -5,14 +5,14 @@ import re
 
 import pytest
 
-from tests.code_blocks import answers_to, blocks, commands
-from tests.launcher import ROOT, launch
+from tests.code_blocks import answers_to, blocks, commands, lesson
+from tests.launcher import launch
 from tests.mpiddl.grader.test_check_program_mpirun import DRIVER
 from tests.sampling import sweep
 
 pytestmark = pytest.mark.slow
 
-LESSONS = SERVER, GOSSIP, TOP_K, RING = 2, 4, 6, 8
+LESSONS = SERVER, GOSSIP, TOP_K, RING = 2, 4, 6, 7
 SHIFT_RIGHT = "comm.Sendrecv(x, dest=right, recvbuf=from_left, source=left)"
 SEND_FIRST = "comm.Send(x, dest=right); comm.Recv(from_left, source=left)"
 RING_SHIFT = "comm.Sendrecv(outgoing, dest=right, recvbuf=partial_sum, source=left)"
@@ -163,8 +163,7 @@ def train(comm, gradient, x, steps, lr):
 
 def exercise(number):
     """Return a lesson's skeleton, its solution, and the grader's arguments after the file."""
-    (path,) = ROOT.glob(f"docs/course/{number}-*.md")
-    section = path.read_text("utf-8").partition("\n## Write the exchange\n")[2]
+    section = lesson(number).partition("\n## Write the exchange\n")[2]
     (skeleton,) = blocks(section, "python")
     (answer,) = blocks(answers_to(f"{number}."), "python")
     (words,) = commands(section)

@@ -59,7 +59,7 @@ def test_all_four_schedules_give_the_model_of_sgd_and_the_lessons_predictions(de
     def unmeasured(text):
         return re.sub(r" +\d+ ms", "", text)
 
-    lesson = (ROOT / "docs/course/9-overlap.md").read_text("utf-8")
+    lesson = (ROOT / "docs/course/8-overlap.md").read_text("utf-8")
     assert unmeasured(demos["right"].output) in unmeasured(lesson)
 
 

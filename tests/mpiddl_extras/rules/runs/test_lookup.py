@@ -291,7 +291,7 @@ def test_a_name_with_two_meanings_says_which_is_shown(show):
 
 @slow
 def test_the_lesson_quotes_the_command(show):
-    lesson = (ROOT / "docs/course/10-table-of-rates.md").read_text("utf-8")
+    lesson = (ROOT / "docs/course/9-table-of-rates.md").read_text("utf-8")
     name, excerpt = re.search(r"theory show (\S+)\n```\n\n```text\n(.*?)```", lesson, re.S).groups()
     assert set(excerpt.splitlines()) - {"[...]"} <= set(show(name).splitlines())
 
