@@ -21,13 +21,13 @@ INTRODUCTION = """\
 # Theorems
 
 Every theorem in the catalogue, the idea of its proof, and which parts are sampled or proved.
-`python -m mpiddl theory show NAME --steps` prints the proof. [Theory](../maintain/theory.md)
-explains how it is verified, and [this guide](applying-theorems.md) how to apply one.
-[The table of rates](survey-rates.md) compares their orders.
+`python -m mpiddl theory show NAME --steps` prints the proof. [Theory](theory.md)
+explains how it is verified and how to evaluate its bound.
+[The table of rates](rates.md) compares their orders.
 This page is generated; to update it, run:
 
 ```bash
-python -m mpiddl theory page > docs/reference/theorems.md
+python -m mpiddl theory page > docs/theorems.md
 ```"""
 NOTATION = r"""The objective is $f = \frac{1}{n} \sum_i f_i$, with minimum $f^\star$ at $x^\star$.
 Worker $i$ has the model $x_i$ and the stochastic gradient $g_i$. The sequence $v_t$ is the mean
@@ -258,7 +258,7 @@ def _statement(theorem: Theorem, file: str, theorems: list[Theorem]) -> Iterator
     yield f"**Proof idea.** {escape_markdown(proof_idea(theorem))}"
     if basis := _basis(theorem):
         yield basis
-    yield f"Source: {_citation(theorem, theorems)}. [Proof](../../theory/catalogue/{file})."
+    yield f"Source: {_citation(theorem, theorems)}. [Proof](../theory/catalogue/{file})."
 
 
 def _abbreviated(expression: sp.Expr, theorem: Theorem) -> sp.Expr:

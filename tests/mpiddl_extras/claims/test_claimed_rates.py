@@ -35,7 +35,7 @@ def rows_of_the_manual():
         order = typeset_terms(at_unit_scales(rate.rate)).replace("πmax", "π<sub>max</sub>")
         yield method.name, order.replace("C", " Cw "), f"{rate.assumptions}, nonconvex, T >= 1"
 
-    page = (ROOT / "docs/reference/survey-rates.md").read_text("utf-8")
+    page = (ROOT / "docs/rates.md").read_text("utf-8")
     section = page.split("## Under stronger assumptions")[1]
     for name, order, data in re.findall(r"\n\| \[(.*?)\]\S* \| (.*?) \|.* (\w+ \w+) \|", section):
         yield name, order, f"{data}, convex, T >= 1"

@@ -32,7 +32,7 @@ def in_claims_names(order, given):
 
 def rows_of_the_table():
     """Yield each method with its orders, and the hypotheses of each."""
-    page = (ROOT / "docs/reference/survey-rates.md").read_text("utf-8")
+    page = (ROOT / "docs/rates.md").read_text("utf-8")
     for line in page.partition("\n## ")[0].splitlines():
         name, *cells = line.strip("| ").split(" | ")
         if name in SUBJECTS:

@@ -12,7 +12,7 @@ from theory.rates.page import _formulas, bounded_quantity
 from theory.rates.repeats import name_repeated_parts
 from theory.symbols import MEANING, R, symbol
 
-PAGE = Path(__file__).parents[3] / "docs/reference/theorems.md"
+PAGE = Path(__file__).parents[3] / "docs/theorems.md"
 ANCHOR = r"\[[^\]]+\]\(#([\w-]+)\)"
 COUNTS = {"n": 5, "Pw": 4, "H": 3, "T": 12}
 

@@ -32,9 +32,9 @@ def table():
 
 @pytest.mark.slow
 def test_the_page_is_current():
-    written = (Path(__file__).parents[3] / "docs/reference/theorems.md").read_text("utf-8")
+    written = (Path(__file__).parents[3] / "docs/theorems.md").read_text("utf-8")
     current = written == page() + "\n"
-    assert current, "run: python -m mpiddl theory page > docs/reference/theorems.md"
+    assert current, "run: python -m mpiddl theory page > docs/theorems.md"
     assert all(f"### {name}\n" in written for name in THEOREMS)
 
 
@@ -243,7 +243,7 @@ def test_the_initial_distance_is_not_typeset_like_the_radius_of_the_drift() -> N
 
 @pytest.mark.slow
 def test_the_manual_gives_each_theorem_exactly_its_assumptions():
-    written = (Path(__file__).parents[3] / "docs/reference/theorems.md").read_text("utf-8")
+    written = (Path(__file__).parents[3] / "docs/theorems.md").read_text("utf-8")
     standard = dict(re.findall(r"^- \*\*(.+?):\*\* (.+)\.$", written, re.MULTILINE))
 
     for name, theorem in THEOREMS.items():
