@@ -7,8 +7,8 @@ steps. auto.py may choose the variant. group.py runs the script's collectives, c
 it the common model, state_dicts.py and distributed_checkpoint.py extend its checkpoints, and
 servers.py runs the ranks that it never sees.
 
-docs/reference/launch-reference.md lists five invariants under "What holds on every variant".
-Each has one owner:
+docs/pytorch.md says what a script may rely on. Five invariants hold on every variant, and each has
+one owner:
 
     1. only a step's change is an update           pytorch/local_steps/writes.py
     2. a switch changes only the exchange          session.py, which outlives its exchanges

@@ -7,6 +7,17 @@ Idea    Training starts dense. After the first step the link is probed, and the 
         Rungs with local steps need `--local-steps`, unless they are named or resumed. A script
         that rules a rung out leads back down to `int8` (steps.py).
 Cost    between hosts, a probe of about a third of a second; on one machine, nothing
+
+The choice is the mildest rung that is predicted to be within 10 % of the fastest. It is too mild if
+other work slows the timed steps. `auto:FIRST,FINAL` names both choices, and `auto:RUNG` only one.
+Both still move down to `int8`, whereas a bare `powersgd` stays and warns.
+
+A rung's memory is compared with what was free at the process's peak: on the GPU, or on a Linux host
+within its cgroup and `ulimit -v`. Beyond dense steps, `int8` is taken to need 2.5 model sizes,
+`powersgd` 3.5 and a sparse rung 7, plus their payloads.
+
+A resumed run keeps its rung, also a sparse one without `--local-steps`. With another number of
+workers it chooses again, but not `powersgd` if it has moved down from there.
 """
 
 from collections import Counter

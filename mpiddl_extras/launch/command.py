@@ -1,4 +1,14 @@
-"""The command line, torchrun's environment variables, and the run of the script."""
+"""The command line, torchrun's environment variables, and the run of the script.
+
+The script's signal handlers run after the current step, exchange or collective. If the other ranks
+do not come, they run as soon as that is known, or after 10 s. A state dict that is taken while
+messages are in flight lacks the residuals, and loading it says so.
+
+After `sys.exit` with a nonzero code, the other ranks get `EXIT_GRACE` seconds to save. So they do
+after an exception, if the script handles SIGTERM. Dedicated servers ignore SIGTERM, SIGINT, SIGUSR1
+and SIGUSR2, and end with the workers. Lightning saves and requeues on SIGUSR1 only if `srun` starts
+the job, with `--ntasks-per-node` and without dedicated servers.
+"""
 
 import argparse
 import io

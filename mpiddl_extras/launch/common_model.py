@@ -6,6 +6,19 @@ Idea    Where updates are sent, each worker holds its own model. When all worker
 When    After a collective that is not part of every step, if it is a barrier, if it is called from
         a new place, as at the end of training, or if the script looked at the model just before it
         or after its last occurrence. A collective that only logs therefore causes one exchange.
+
+So Hugging Face's Trainer, Lightning's `fit()` and `torch.distributed.checkpoint.save` get it. If
+the variant's result does not depend on timing, so do `eval()` or `cpu()` on the wrapped module, an
+evaluation of the DDP object, and `async_save`. A worker that does one of these alone keeps its own
+weights, after waiting up to 20 s for the others. The workers also keep their own weights if:
+
+- They call the collective, or evaluate, in every step. That counts from the third step in a row.
+- They evaluate the bare module without `eval()`.
+- The collective is within a step or before a backward pass, or takes a parameter.
+- They have taken unequal numbers of steps, under a variant that does not depend on timing.
+
+If the last `state_dict()` held one worker's own weights, a line at the end says so. Pickling the
+whole module is not reported, nor is a `state_dict()` in every step.
 """
 
 from collections import deque

@@ -1,4 +1,13 @@
-"""The names whose variant `launch` fits to the hosts, and the forms in which states resume."""
+"""The names whose variant `launch` fits to the hosts, and the forms in which states resume.
+
+`int8`, `fp16` and `bf16` make each host a group. On unequal hosts, a group's size is the greatest
+common divisor of theirs. A variant that is written out is never grouped, nor are these names with
+`--outer` or in a `DistributedOptimizer`. A state dict resumes in the groups in which it was saved,
+unless the number of workers changes.
+
+`fp16` and `bf16` sum in 16 bits, and have no undelivered share. Without them, a 16-bit model is
+sent as float32, which is twice DDP's bytes.
+"""
 
 import json
 from typing import Any

@@ -1,4 +1,39 @@
-"""What the launcher replaces in PyTorch before the script is imported."""
+"""What the launcher replaces in PyTorch before the script is imported.
+
+The script sees:
+
+- torchrun's variables, but nothing listens at MASTER_ADDR. Where ranks share a machine,
+  OMP_NUM_THREADS defaults to 1. Without a GPU, ACCELERATE_USE_CPU defaults to true.
+- Ranks that are numbered host by host, so RANK can differ from the rank in COMM_WORLD. A script
+  that passes another numbering to `init_process_group` gets that one.
+- Workers only. Five ranks with `ps:servers=1` have WORLD_SIZE=4, as `mpiddl.size()` says too.
+- A process group over MPI, whichever backend it asks for. Its `timeout`, by default 30 minutes,
+  also covers the variant's exchanges, but not closing. A wait of one minute is reported.
+- Its own DDP object, with `no_sync()`, unused and ignored parameters, static graphs and subgroups.
+  The variant's schedule replaces `bucket_cap_mb`. Post-accumulate hooks run before the average.
+- Neither Gloo's name and error messages, nor DDP's private logging data.
+
+Where gradients are averaged, a write to the weights on one rank makes the replicas differ, as under
+DDP. A warning says so within 100 steps. Of all writes, only `load_state_dict` clears residuals.
+With local steps, parameters that no optimizer steps are not exchanged.
+
+These end the job with an error:
+
+    communication hooks, `mixed_precision`,      use --variant fp16, or `torch.autocast`
+    `delay_all_reduce_named_params`
+    complex parameters                           use `torch.view_as_complex` in `forward`
+    `join()`                                     use a variant that allows unequal steps
+    FSDP                                         use DDP
+    `multiprocessing.spawn`, `ddp_spawn`         call the function; use strategy="ddp"
+    training a copied or unpickled DDP object    wrap its `module` again
+    `init_sync=False` with unequal parameters    leave it out
+    a backward pass after one that raised        restart from a checkpoint
+    dedicated servers for DDP on a subgroup      use `ps` without `servers=`
+    starting mpiddl with torchrun or the like    use mpirun
+
+The exit code is 2 if several workers trained without a DDP object although a variant was given, or
+if a wrapped model was trained but nothing was exchanged.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,19 @@
-"""The lines that close the training of a model, and the file of `--save`."""
+"""The lines that close the training of a model, and the file of `--save`.
+
+A model is closed at `destroy_process_group()` or at the end of the script. With `--save`, later
+models get a suffix, as in model-2.pt. The closing line has these figures:
+
+- A worker's bytes, beside those of a ring all-reduce of the gradients that DDP would average. They
+  include exceptional gradients. They leave out buffers, the replies of dedicated servers, and the
+  script's own collectives, which are counted separately.
+- The bytes for the common model: sums of whole models, and rounds that were finished early and
+  undone. Only those rounds are in a worker's bytes as well.
+- All workers' bytes between hosts, beside those of a dense all-reduce that sums within each host
+  first. They include servers' replies, mpiddl's small messages, the final model and the probes of
+  `--log`. They leave out the first broadcast, and the collectives of the script and of DDP.
+- The undelivered share, as its mean over the passes on the last rung.
+- What `auto` would have chosen, if the workers waited for over a second and a quarter of the run.
+"""
 
 import time
 from pathlib import Path

@@ -7,6 +7,8 @@ Idea    Every wait is the next of a numbered sequence, its *channel*: the collec
 Remedy  If one of the two has only skipped steps, it catches up. If one holds a signal handler
         back, that runs. Otherwise both raise an error with the two places.
 Cost    n - 1 short messages for each wait longer than `DELAY`
+
+A rank that waits in `recv`, or outside `torch.distributed`, is found only by the group's timeout.
 """
 
 import time

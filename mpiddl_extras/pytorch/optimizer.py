@@ -37,6 +37,48 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
     With ``bsp / allreduce`` and no `outer`, gradients are averaged during `backward`, and error
     feedback applies to them. Otherwise `optimizer` takes local steps and its updates are exchanged.
 
+    ``post_local`` averages gradients in its warm-up, unless it has a compressor or `outer`.
+
+    Schedulers, parameter groups, clipping, gradient hooks, autocast, `GradScaler`, and tied,
+    frozen, unused and sparse parameters behave as under DDP with ``find_unused_parameters=True``.
+    These things differ:
+
+    - Buffers are not broadcast before `forward`, so one rank can evaluate alone.
+    - `.grad` is a view of a bucket. Clone it to keep it.
+    - `no_sync()` must enclose `backward()`. With compression, accumulate under it. Otherwise the
+      mean so far is compressed again, which ``mc+``, ``lp+``, ``ecq+``, ``diff+`` and ``diana+``
+      refuse.
+    - Half-precision gradients are sent as float32, unless the compressor is ``fp16`` or ``bf16``.
+      With local steps, the common model is kept in float32.
+    - Compressors see gradients without the loss scale, except ``fp16`` without a memory. With local
+      steps, a step that a `GradScaler` skips counts toward the round.
+    - Except in uncompressed BSP, every trainable parameter must be in the optimizer. For two
+      optimizers, wrap each with ``torch.nn.ParameterList(its_parameters)`` as the model.
+    - Small buckets do not work with ``checkpoint(use_reentrant=True)`` around shared weights.
+    - Replicas that should be equal, but differ beyond rounding, are an error. They are compared
+      every 100 steps under a full all-reduce, and on closing.
+    - A rank that waits in a collective of your own is found only by `warn_after` and `timeout`.
+    - Complex parameters, ``backward(create_graph=True)``, DDP around the same parameters and
+      unfreezing a parameter later are refused. `SyncBatchNorm` needs `init_process_group`.
+    - With local steps, a schedule-free optimizer is refused. So is one that communicates its
+      updates in the default group of `torch.distributed`; subgroups and mpi4py are not seen.
+
+    Load the state dicts of the model and of this object on all workers, in either order, after you
+    have constructed it. They take effect in the next `backward`, `step` or `save`.
+
+    `load` multiplies the saved learning rates, also in the schedulers in `extra`, by the ratio of
+    the new initial rate to the former. For another schedule, build the scheduler after `load`. To
+    resume exactly, give a `DataLoader` its own `generator`. Its workers ignore SIGUSR1 and SIGUSR2
+    if they start after this object, but SIGTERM ends them, and can end the rank before `autosave`
+    saves.
+
+    `mean_model` undoes what its block does to trained parameters and buffers, including a cast or a
+    move, and frees no GPU memory. Integer buffers are those of the furthest worker. Sparse tensors,
+    and those of unequal shapes, stay each worker's own.
+
+    If two successive models do not fit into memory, call ``gc.collect()`` before you build the
+    second.
+
     Parameters
     ----------
     model : torch.nn.Module

@@ -6,6 +6,12 @@ Idea    A worker whose gradient is exceptional (spikes.py) sends zeros through t
         Error feedback takes it back by adding it to the residuals, less the worker's own part. Any
         other memory restarts, and so does every compressor after a gradient that is not finite.
 Cost    each worker holds its own gradient until the end of the pass
+
+A gradient is exceptional if it is not finite or, where norms are steady, ten times as large as
+usual. One that stays large is compressed again after at most eight passes. A compressor with a
+memory sends recurring spikes uncompressed each time, whereas `int8` adapts to frequent ones. A
+compressor's first gradient is compressed if it is finite; if the next one shows that it was far too
+large, the compressor restarts.
 """
 
 import warnings

@@ -3,6 +3,15 @@
 Such a table has no place in the flat vector, so it is never compressed.
 
 Cost    an uncounted all-reduce of the numbers of rows, then an all-gather of each table's rows
+
+A table that also gets a dense gradient, as from a penalty or `hidden @ table.weight.T`, is sent
+whole in that pass. Rank 0 warns once if the tables defeat compression; build such a table with
+`sparse=False`. A table that another module shares is treated like any other layer, and so is a
+plain parameter with a sparse gradient. A resumed run treats each table as the saved run did.
+
+An unused row of a table with `sparse=False` stays unchanged under a channel without a memory, such
+as `int8`. Under `powersgd` it stays if it has never had a gradient. Under other channels with a
+memory, such as `ef+sign`, it can move.
 """
 
 import warnings

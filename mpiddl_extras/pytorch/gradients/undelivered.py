@@ -5,6 +5,8 @@
 Idea    The sums forget old passes at the rate 1 / `MEMORY`. They are linear, so each worker keeps
         its own term for a fixed sample of the entries, folded with random signs into a few numbers.
 Cost    per reading, one uncounted all-reduce of 1 KB
+Quality The sample can miss a small layer. Exceptional gradients and sparse embeddings are left
+        out. The first readings are high under error feedback, also after a compressor restarts.
 """
 
 from math import hypot
@@ -23,7 +25,7 @@ SAMPLE_SIZE = 8192
 FOLDED_SIZE = 256  # a norm from so many numbers is off by about 5 %
 MEMORY = 100  # passes
 READING_INTERVAL = 10  # passes; a short run has a reading after each of the first ones
-HIGH_SHARE = 0.5  # see "The undelivered share" in docs/reference/auto-reference.md
+HIGH_SHARE = 0.5  # a share that stays above it draws one warning
 HIGH_READINGS = 10  # in a row, after which the share has stayed high
 
 

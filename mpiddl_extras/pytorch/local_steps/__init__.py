@@ -16,4 +16,23 @@ Some optimizers do not fit local steps:
 step_checks     what `DistributedOptimizer` checks around a step
 weight_copies   finds an optimizer that keeps its own copy of the weights
 shared_updates  finds an optimizer that shares its work among the workers
+
+A write takes effect only if training goes on from it. `load_state_dict` is a write even if it
+changes no value. After a round with a write:
+
+- Synchronous all-reduce starts from the written values. A layer that the workers wrote differently
+  is averaged exactly, without the outer optimizer.
+- Synchronous `ps`, `shared` and `gossip`, without compression or an outer optimizer, average the
+  models as always.
+- Any other variant restarts from the exact mean if all workers have written. Otherwise the write is
+  sent with the update, and a warning says so. Where results depend on timing, writes within eight
+  rounds count as one.
+
+An occasional write clears the residuals and outer moments of its layers, or of the whole model if
+they are more than half of it. So restoring older weights undoes a bad round. A write after every
+step, such as a mask, enters the common model and clears only the residuals of the entries that it
+changes. In a script that decays its weights by hand, a swap through `.data` can pass for decay.
+
+Under synchronous all-reduce, an entry without an update moves only by a residual or momentum of its
+own earlier updates. Elsewhere `int8`, dense signs, low rank and compressed models can move it.
 """

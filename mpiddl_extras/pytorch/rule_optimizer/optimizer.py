@@ -79,6 +79,43 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
     >>> optimizer.round, round(model.weight.item(), 2)
     (2, 3.0)
 
+    A round starts at the first ``model(...)`` with autograd on, or else in `step`. Until then the
+    parameters are `state.x`, and a write to them becomes this worker's `state.x`.
+    `worker.layers(v)` gives views with the shapes of the trainable parameters, in the order of
+    ``model.parameters()``. Send compressed layers one by one: written back into one vector, they
+    may travel dense.
+
+    - Schedulers work, but only `lr` reaches the rule. Start a warm-up above 0, and pass
+      ``cycle_momentum=False`` to cyclic schedulers. All ranks must have the same rate.
+    - To accumulate, call `backward` several times before `step`.
+    - If steps differ by worker, count `round`, and make collective calls only between rounds. A
+      worker that takes no gradient in a round still takes one step, unless none does.
+    - With `torch.compile`, pass the compiled model.
+    - Tied parameters count once, frozen ones are left out, and sparse gradients become dense. For
+      16-bit parameters the rule computes in float32. A GPU's gradients are copied to the host.
+    - A new optimizer for each round draws anew if its model has the last one's final weights. With
+      other weights it begins a new run, so pass a new `seed`.
+    - ``diloco``, ``majority_vote`` and ``one_bit_adam`` step at ``scale * lr``, and require their
+      option `scale`.
+    - A `GradScaler`, a second parameter group, DDP, and writes to parameters within a round are
+      refused. So is freezing, unfreezing or replacing a parameter.
+    - If the rule moves the parameters when a round starts, use none of them before ``model(...)``,
+      or compute the loss in a closure.
+
+    A state dict resumes bitwise on the same rank of equally many, with the same rule, graph,
+    compressor, seed and layers. The rule's options are neither saved nor compared. Its state may
+    hold arrays, CPU tensors, numbers, strings and NumPy generators, also in plain containers. Save
+    frozen parameters, the scheduler, global variables and global random generators yourself, and
+    construct the scheduler before you load. In a state dict of version 0.8, kept layers are
+    restored as values, which ``+=`` leaves unchanged.
+
+    Lightning and Hugging Face's Trainer must save and stop at multiples of the period, with a
+    folder for each rank. Avoid their DDP: pass ``devices=1`` to Lightning, and no `use_cpu` to the
+    Trainer.
+
+    If one rank fails, the others raise at their next exchange. If they do not get there within 10
+    s, it raises alone, and aborts the job when it exits.
+
     Parameters
     ----------
     model : torch.nn.Module

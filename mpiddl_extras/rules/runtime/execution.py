@@ -70,7 +70,7 @@ SAME_CALLS = (
     "All workers must call mean, sum, mix, coin and sample alike and in the same order: decide by "
     "worker.coin, worker.round or a mean, and pass 0 for a worker that has nothing to send"
 )
-UNEQUAL_SHARDS = "For unequal shards, see docs/train/rules.md#federated-training"
+UNEQUAL_SHARDS = "For unequal shards, see docs/pytorch.md#federated-training"
 SAME_STEPS = (
     "If a rank has run out of data, give all ranks equally many batches, or loop until "
     "optimizer.round reaches a number. All must call mean_model, load_state_dict and close alike. "

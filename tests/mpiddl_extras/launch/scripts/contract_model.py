@@ -1,7 +1,7 @@
 """What the manual promises, in one process: the weights of all workers after each action.
 
 It is told what the script does, and shares no code with the launcher. Each rule below is a promise
-of docs/train/launch.md or docs/train/training.md, in the words of a comment.
+of docs/pytorch.md or of a docstring that it links, in the words of a comment.
 """
 
 from copy import deepcopy

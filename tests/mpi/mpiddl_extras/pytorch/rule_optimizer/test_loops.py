@@ -24,7 +24,7 @@ pytestmark = [
     pytest.mark.enough(3),
     pytest.mark.filterwarnings("error::UserWarning"),
 ]
-GUIDE = Path(__file__).parents[5] / "docs/train/rules.md"
+GUIDE = Path(__file__).parents[5] / "docs/pytorch.md"
 INPUTS = torch.arange(12.0).view(4, 3).sin()
 LR = 0.05
 
