@@ -1,7 +1,4 @@
-"""Draw the manual's pictures from the result folder of a default bench run, and the simulator.
-
-bounds.png needs a run whose --only names both curves and bounds.
-"""
+"""Draw the manual's pictures from the result folder of a default bench run, or rule.png."""
 
 from __future__ import annotations
 
@@ -15,7 +12,6 @@ from matplotlib.lines import Line2D
 from matplotlib.ticker import EngFormatter
 
 import mpiddl
-from bench.bounds.record import BoundRecord
 from bench.curves.comparison import X_AXES, MeanCurve, mean_curves
 from bench.harness.families import FAMILIES, method_and_variant
 from bench.rates import bounds_picture, rates_picture
@@ -33,12 +29,7 @@ FRONT_PAGE = {
     "gossip-ring": "Gossip on a ring",
     "local-16": "Local SGD, period 16",
 }
-BOUND_TITLES = {"sgd": "SGD", "local_sgd": "local SGD", "d_psgd": "gossip on a ring"}
-BOUND_TICKS = (0.1, 0.3, 1)
 RULE_STEPS = 384  # enough to reach the noise floor
-CHANNELS = ("fp16", "int8", "qsgd:4", "ef+sign", "ef+topk:0.01")
-RANKS = (2, 4, 8, 16, 32)
-ENTRIES = 10**5
 COLOURS = ("#1b1f24", "#0a6ebd", "#c06a00", "#00875f", "#a3478f", "#c8321e", "#0f9fb3", "#7a5c1e")
 MARKERS = "os^Dv<>p"
 MARKER_SPACING = 0.22  # a fraction of the panel's diagonal
@@ -153,7 +144,7 @@ def draw_prediction(curves: Mapping[str, MeanCurve]) -> Figure:
 
 
 def draw_rule() -> Figure:
-    """Return the predicted and the measured curve of the rule in Get started."""
+    """Return the predicted and the measured curve of the rule for local SGD."""
     result = analyse_rule(local_sgd, steps=RULE_STEPS)
     print(f"{result}\ncurve error: {result.curve_error:.1%}")
     curve = result.curve
@@ -182,62 +173,8 @@ def draw_rule() -> Figure:
     return figure
 
 
-def draw_bounds(records: Sequence[BoundRecord]) -> Figure:
-    """Return a picture of runs on the worst quadratics, below their proved bounds."""
-    series = {record.rule: record.series for record in records}
-    figure = Figure(figsize=(8.5, 2.5), layout="constrained")
-    panels = figure.subplots(1, len(BOUND_TITLES), sharey=True)
-    for axes, (rule, title) in zip(panels, BOUND_TITLES.items(), strict=True):
-        run, bound = series[rule][0].lines
-        axes.plot(bound.x, bound.y, COLOURS[1], label="proved from the rule's code")
-        axes.plot(
-            run.x[::3],
-            run.y[::3],
-            "o",
-            color=COLOURS[0],
-            ms=4,
-            mfc="none",
-            label="measured",
-        )
-        axes.set(xlabel="steps", ylabel="squared distance from x*", yscale="log")
-        axes.set_title(title, loc="left", fontsize=10, fontweight="bold")
-        axes.set_yticks(BOUND_TICKS, labels=map(str, BOUND_TICKS))
-        style_axes(axes)
-        axes.label_outer()
-    panels[0].legend(frameon=False, fontsize=8)
-    return figure
-
-
-def bytes_per_rank(architecture: str, channel: str, n: int) -> float:
-    """Return the bytes that a rank sends in one simulated round on ENTRIES float32 values."""
-    variant = mpiddl.Variant.parse(f"bsp / {architecture} / {channel} / whole / sgd:0.1")
-    problem = mpiddl.problem("iso", n, 0, d=ENTRIES, dtype="float32")
-    curve = mpiddl.simulate(mpiddl.Run(variant, problem, 1))[0].curve
-    assert curve is not None
-    return float(curve["bytes"][-1]) / n
-
-
-def draw_bytes() -> Figure:
-    """Return the plot of bytes per rank against n, for both forms of the compressed all-reduce."""
-    figure = Figure(figsize=(9, 3.4), layout="constrained")
-    dense = [bytes_per_rank("allreduce", "identity", n) for n in RANKS]
-    forms = ("allreduce:reduce=gather", "allreduce:reduce=scatter")
-    for axes, form in zip(figure.subplots(1, 2, sharey=True), forms, strict=True):
-        axes.loglog(RANKS, dense, "k--", label="dense float32")
-        for channel, marker in zip(CHANNELS, "os^Dv", strict=True):
-            sent = [bytes_per_rank(form, channel, n) for n in RANKS]
-            axes.plot(RANKS, sent, marker=marker, fillstyle="none", label=channel)
-        axes.set(title=form, xlabel="ranks n", ylabel="bytes per rank and round")
-        axes.set_xticks(RANKS, labels=map(str, RANKS))
-        axes.yaxis.set_major_formatter(EngFormatter("B"))
-        style_axes(axes)
-        axes.label_outer()
-    figure.legend(handles=figure.axes[0].lines, loc="outside right center", frameon=False)
-    return figure
-
-
 def main() -> None:
-    """Write rule.png or, given a folder, the pictures of the default run and of the bytes."""
+    """Write rule.png or, given a folder, the pictures of the default run."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument(
         "folder",
@@ -261,10 +198,6 @@ def main() -> None:
     if missing := FRONT_PAGE.keys() - curves.keys():
         parser.error(f"no {PROBLEM} rows for {', '.join(sorted(missing))}: {remedy}")
     draw_prediction(curves).savefig(options.out / "prediction.png", dpi=110)
-    if BOUND_TITLES.keys() <= {
-        record.rule for record in results.records["bounds"] if record.series
-    }:
-        draw_bounds(results.records["bounds"]).savefig(options.out / "bounds.png", dpi=120)
     if exponents := results.records["rates"]:
         picture = rates_picture.draw(exponents, light_colour)
         picture.savefig(options.out / "rates.png", dpi=110)
@@ -279,7 +212,6 @@ def main() -> None:
     figure = draw(groups)
     rows = drawn_rows(figure, [bsp, *curves.values()])
     figure.savefig(options.out / "curves.png", dpi=100, metadata={"Rows": rows})
-    draw_bytes().savefig(options.out / "bytes-per-rank.png", dpi=120)
 
 
 if __name__ == "__main__":

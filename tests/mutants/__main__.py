@@ -19,7 +19,8 @@ from tests.mutants.results import Result, passed, summary
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="python -m tests.mutants", description=__doc__)
+    usage = 'make mutants ARGS="[NAME ...] [OPTION ...]"'
+    parser = argparse.ArgumentParser(prog="mutants", usage=usage, description=__doc__)
     help_text = "mutants, or families such as memory; default: all"
     parser.add_argument("names", nargs="*", metavar="NAME", help=help_text)
     add = parser.add_mutually_exclusive_group().add_argument

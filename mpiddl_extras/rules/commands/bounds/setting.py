@@ -2,6 +2,14 @@
 
 These rules treat each parameter on its own. So one problem holds a *block* of parameters for each
 term of the bound, and one for each negative control.
+
+The controls are judged like the other blocks, and do not affect the verdict. Steps that are too
+short, the same noise on all workers and delays beyond the limit are caught, with two exceptions.
+The proved floor of `pipe_sgd` is as large as that of one worker, so it admits shared noise. On the
+nonconvex function, `easgd` stays below its bound with short steps too.
+
+`qsgd` mixes its parameters, so it has only the block for noise. `stale_sgd` has the worst delays
+that are found for its rate and its noise, and random delays in the other blocks.
 """
 
 from typing import NamedTuple
