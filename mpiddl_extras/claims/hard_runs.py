@@ -1,4 +1,8 @@
-"""The errors of a row's NumPy recursion on the hard function, for many step sizes at once."""
+"""The errors of a row's NumPy recursion on the hard function, for many step sizes at once.
+
+The runs use random-k, a damped complete graph, and step sizes from about 1/T to 4. So they show
+the method's worst case, and not that of one graph or compressor.
+"""
 
 from bisect import bisect_right
 from collections import defaultdict

@@ -10,6 +10,12 @@ drift  Slopes of +-zeta move the workers gam lag zeta apart. Where the curvature
        L / 2 at the optimum, that biases their mean by as much, and leaves L (gam lag zeta)^2.
 
 The worst a makes the two errors equal, unless strong convexity keeps it at mu.
+
+The noise bound is proved for all methods. The start bound covers all but the asynchronous ones; it
+is proved, or with a delay computed. The drift bound is computed, for local steps and plain gossip
+on different data. If a formula lacks the error's unit, the instances keep L, D, sigma, zeta and G
+fixed, unless a condition ties them to a parameter. If it has mu only within kappa, it must also
+fail where mu is fixed and L grows.
 """
 
 from collections.abc import Iterator

@@ -4,6 +4,13 @@ A sampler tests an axiom on vectors that were made for it. Here the vectors come
 if they meet the axiom's side condition, so that a proof could use them, its claim must be true.
 
 The arguments are those with which the catalogue's proofs use the axiom, in any setting.
+
+A pair is tested on one problem, and not on every recursion of its kind. Some reduce to 0 >= 0. The
+recursion with stale views has one objective, so a proof about it says nothing about different data.
+
+An axiom without `settings=` applies to averaging, and to each kind with independent noise whose
+steps see the whole objective. A new axiom also needs a side condition (`obligations`) and a sampler
+(`samplers`).
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -162,7 +162,48 @@ def test_an_order_at_any_step_size_bounds_its_theorem(subject):
 
 
 def test_the_guide_shows_the_real_answers(capsys):
-    page = (ROOT / "docs/study/claims.md").read_text("utf-8")
-    for command, shown in zip(blocks(page, "bash"), blocks(page, "text"), strict=False):
-        assert main(shlex.split(command.partition(" show ")[2])) == 0
-        assert capsys.readouterr().out.split() == shown.split()
+    page = (ROOT / "docs/claims.md").read_text("utf-8")
+    (command,) = blocks(page, "bash")
+
+    assert main(shlex.split(command.partition(" show ")[2])) == 0
+
+    printed = " ".join(capsys.readouterr().out.split())
+    for shown in blocks(page, "text")[0].split("[...]"):
+        assert " ".join(shown.split()) in printed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("method", "claim", "given", "answer"),
+    [
+        (
+            "D-PSGD",
+            r"\mathcal{O}(1/\sqrt{nT} + n/(\rho^2 T))",
+            "similar, T >= 1, rho := p",
+            ("FOLLOWS", False),
+        ),
+        (
+            "FedAvg",
+            "R = σ²/(NKε²) + G/ε^(3/2) + 1/ε",
+            "similar, R := T/H, K := H, N := n, G := zeta",
+            ("FOLLOWS", True),
+        ),
+        (
+            "minibatch SGD",
+            "σ²/(μn²T) + LD² exp(-μT/L)",
+            "strongly convex, T >= 1",
+            ("CONTRADICTED", False),
+        ),
+    ],
+    ids=["latex", "steps", "strongly-convex"],
+)
+def test_a_rate_is_judged_as_its_paper_prints_it(method, claim, given, answer):
+    found = check_rate(method, claim, given)
+    assert (found.verdict, found.only_for_large_T) == answer
+
+
+@pytest.mark.slow
+def test_the_bound_of_the_guide_is_refuted_with_a_lower_power_of_the_period(capsys):
+    (program,) = blocks((ROOT / "docs/claims.md").read_text("utf-8"), "python")
+    exec(program.replace("(gam * L * H) ** 2", "(gam * L) ** 2 * H"), {})
+    assert capsys.readouterr().out.startswith("refuted")

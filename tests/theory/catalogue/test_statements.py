@@ -17,7 +17,7 @@ from theory.statement import Assumption, Measure
 from theory.symbols import H, L, T, gam, sigma2
 from theory.verify.exposition import _tuned_lines, statement_lines
 
-GUIDE = Path(__file__).parents[3] / "docs/study/own-proof.md"
+GUIDE = Path(__file__).parents[3] / "docs/extending.md"
 GRADIENT_DESCENT = THEOREMS["gd-convex"]
 OWN_ALGEBRA_FIRST = """
 import sympy
@@ -156,12 +156,12 @@ def test_sympy_typesets_the_notation_of_the_manual():
 
 
 @pytest.mark.slow
-def test_the_wrong_constant_of_the_guide_is_refused_as_shown(capsys):
+def test_the_proof_of_the_guide_is_refused_with_a_wrong_constant():
     """tests/test_docs.py runs the unchanged program."""
-    page = GUIDE.read_text("utf-8")
-    program = blocks(page, "python")[0]
-    change = blocks(page, "diff")[0]
-    right, wrong = (line[1:] for line in change.splitlines())
+    program = blocks(GUIDE.read_text("utf-8").partition("## A proof")[2], "python")[0]
+    module = {}
 
-    exec(program.replace(right, wrong), {})
-    assert capsys.readouterr().out == blocks(page, "text")[-1]
+    exec(program.replace("+ sigma2,", "+ sigma2 / 2,"), module)
+
+    assert not module["report"].ok
+    assert "differs from the stated bound" in module["report"].verdict

@@ -1,7 +1,7 @@
 """The proofs are about `theory.testbed.recursions`, and the bench applies them to `theory.curves`.
 
 So both must give one trajectory for the same algorithm and the same random draws. Pairwise gossip
-is left out: the two implement different algorithms (see docs/maintain/theory.md).
+is left out: the two implement different algorithms (see docs/theory.md).
 """
 
 from __future__ import annotations

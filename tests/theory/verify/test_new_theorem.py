@@ -14,7 +14,7 @@ from theory.verify.slopes import RATES
 
 pytestmark = pytest.mark.slow
 
-PAGE = Path(__file__).parents[3] / "docs/study/own-proof.md"
+PAGE = Path(__file__).parents[3] / "docs/extending.md"
 VERIFY = """
 import sys
 import theory.catalogue
@@ -22,11 +22,23 @@ from theory.__main__ import main
 theory.catalogue.__path__.append(sys.argv[1])
 sys.exit(main(["verify", "biased-sgd", "--quiet", *sys.argv[2:]]))
 """
+# These changes give away half of the descent, for twice the bound.
+WITH_A_CERTIFICATE = {
+    "from theory.proof.rules": "from theory.proof.lyapunov import certificate\n"
+    "from theory.proof.rules",
+    "    return proof.isolate": """\
+    square = proof.axiom("square", gradient)
+    goal = claim.form + gam / 4 * square.form
+    claim = certificate(proof, goal, {"descent": (1, claim), "square": (gam / 4, square)})
+    return proof.isolate""",
+    "2 * Delta / (gam * T) + sigma2": "4 * Delta / (gam * T) + 2 * sigma2",
+}
 
 
 def example():
     """Return the module that the page tells its reader to save in the catalogue."""
-    statement, addition = re.findall(r"```python\n(.*?)```", PAGE.read_text("utf-8"), re.S)
+    section = PAGE.read_text("utf-8").partition("## A proof")[2]
+    statement, addition = re.findall(r"```python\n(.*?)```", section, re.S)
     lines = [line for line in statement.splitlines()[:-3] if not line.endswith("import check")]
     return "\n".join([*lines, addition])
 
@@ -34,7 +46,7 @@ def example():
 def verified(folder, source, *options):
     (folder / "biased_sgd.py").write_text(source)
     command = [sys.executable, "-c", VERIFY, str(folder), *options]
-    return subprocess.run(command, capture_output=True, text=True, cwd=PAGE.parents[2])
+    return subprocess.run(command, capture_output=True, text=True, cwd=PAGE.parents[1])
 
 
 def test_the_example_verifies(tmp_path):
@@ -54,11 +66,8 @@ def test_a_long_run_is_verified_only_if_it_can_be_tested(tmp_path, least_steps, 
 
 
 def test_the_example_with_a_certificate_is_accepted():
-    section = PAGE.read_text("utf-8").partition("## Add up claims")[2]
     source = example()
-    for diff in re.findall(r"```diff\n(.*?)```", section, re.S):
-        lines = diff.splitlines(keepends=True)
-        old, new = ("".join(x[1:] for x in lines if x[0] != other) for other in "+-")
+    for old, new in WITH_A_CERTIFICATE.items():
         assert old in source
         source = source.replace(old, new)
 
