@@ -1,4 +1,4 @@
-"""The files of a checkpoint, format 1.
+"""The files of a checkpoint, format 2.
 
     FOLDER/mpiddl-checkpoint.json         manifest: version, settings, size and SHA-256 of each file
     FOLDER/mpiddl-state-N/model.npz       the furthest worker's model, one array per name

@@ -9,6 +9,10 @@ resolved level  the lowest loss that the baseline still passes quickly; shows ho
 At either level, the ratio of the run's steps to the baseline's has an interval for noise and seeds.
 The run fails if the interval lies above the allowed slowdown. It holds if the interval lies below
 and the run reaches the target in time. A curve has the steps `t` and the smoothed losses `y`.
+
+Losses are averaged over windows of 20 % of the step. An interval covers two standard errors of the
+noise, and an assumed difference between single seeds: a factor of 1.2 in steps, or 2 % of the
+descent and at most 5 % of the loss.
 """
 
 import math

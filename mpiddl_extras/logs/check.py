@@ -11,6 +11,19 @@ them, and `Fit` measures them.
 is absent. Each `_judge...` gives the verdict on one aspect of the curve.
 
 The thresholds are heuristics. docs/maintain/calibration.md has the error rates of the verdicts.
+
+HOLDS      A fall must last to the end, within 0.15 of the predicted exponent. Unless the bound is
+           met, a nonconvex theorem also needs a logged loss to fall in the second half, by a
+           quarter of the sum of lr times grad_norm2.
+FAILS      also if the curve freezes, lr vanishes while it is high, or its exponent stays too flat
+           for two decades.
+UNDECIDED  also if only the loss is known to fall, the floor's height is unknown, a frozen run would
+           meet the bound too, f_star is where the log ends, or the constants violate a condition.
+           So is a rise of the last values that stands out from the noise and undoes 5 % of the
+           descent, or 1 % if the level more than doubles. In a very noisy curve it can be missed.
+
+R2, and Delta if f_star is set, default to the first row of a log that starts at step 0 or 1. A
+constant-step bound is not evaluated if lr varies. quantities.py converts other logged quantities.
 """
 
 import math

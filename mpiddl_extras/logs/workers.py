@@ -9,6 +9,10 @@ Idea    With a tuned step size, a step of n workers makes the fraction
 Quality The interval of N joins the sampling error with the error of this model, which
         tests/mpiddl_extras/logs/worker_sweep.py measures. The probes of few workers often show only
         that p is small. That gives a lower limit of N, and no estimate.
+
+N is estimated for the whole run and up to four phases, with 95 % intervals. An estimate needs a
+sampling interval whose ends differ by less than a factor of 5 in 1 + N; otherwise its JSON value is
+null. Each end is then widened by a factor of 2 for the model's error, which does not cover Adam.
 """
 
 import math

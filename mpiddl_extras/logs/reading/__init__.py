@@ -25,4 +25,34 @@ Two modules keep the guesses of these from deciding a verdict:
 
 accounting    every value of the loss is used, or counted; one without a place can rule out a pass
 alternatives  the verdict must stand if an unused column is the step, or names the runs
+
+Formats
+    JSON lines, trainer_state.json and Keras histories have a column for each key. In NumPy's files,
+    named vectors of one length are columns, and a matrix has a row for each step; pickled objects,
+    appended arrays and a matrix with more columns than rows are refused. TensorBoard's `Value` is
+    the tag in the file's name, or else the loss. The runs of a Weights & Biases chart are in the
+    column run_name. Its empty last rows prevent HOLDS, except for one beside `_step` columns; a run
+    whose cells turn empty while another goes on looks shorter, and can pass. Flower's `History`
+    needs --column loss=distributed_eval_loss, or centralized_eval_loss.
+
+Columns
+    An empty cell was not logged. `step_size` stands in for a missing `lr`, and `dist` for
+    `distance`. Times and sizes may have units, as in 250ms, 1h 5m, 3 MiB or time_ms; values in an
+    unknown unit are not used.
+
+--column
+    loss=nll              the column of that name
+    loss=4, loss=-1       a table's column; in lines that name no loss, a field's first number
+    'loss=iteration #'    the number after this text, in which # stands for another number
+    'loss=loss#2'         the second value named loss in a line
+    seed=model            makes seeds of runs that have different labels
+
+--where
+    model=a, 2=train      the rows with this label, by the column's name or number
+    job=1,2               those with either label, as one run
+    val_loss=             those in which that column is empty
+    test_heading=         those that follow no heading of a test; test_heading=,yes gives all
+    occurrence=1, -1      the first or last row of each step; occurrence=all takes their mean
+
+    A log that lacks the column is read whole, or refused if its steps start again.
 """

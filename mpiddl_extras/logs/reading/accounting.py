@@ -8,6 +8,14 @@ pass if it could hide how a run ended:
     loss 0.5                    (no step)
     step 410 WARNING loss nan   (another name)
     step 420 loss ******        (no number)
+
+Exempt are a validation loss, a finite initial loss, and a finite summary that is no higher than
+earlier values. So a closing "Total loss: 123.4" gives UNDECIDED, since a sum cannot be told from a
+high loss: remove that line. In a sentence such as "the loss rose to 812.5", only a number above 100
+with a decimal point or an exponent counts.
+
+If the curve needs --column, several closing lines that say "loss" can be read in its place, without
+that advice. Check the number of points that the command prints.
 """
 
 from collections import Counter

@@ -4,6 +4,9 @@ A step, an epoch or a round may stand on a line of its own, before its loss or a
 
     Iteration: 10        loss 2.5
     loss 2.5             Round 1 finished
+
+It counts the next loss, or the previous one if the log begins with a loss and ends with a new
+count. A step that covers several losses needs --column step=NAME.
 """
 
 import re

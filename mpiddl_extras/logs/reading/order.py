@@ -1,4 +1,11 @@
-"""The order of a run's rows, where its steps go back: it was resumed, or its counter restarted."""
+"""The order of a run's rows, where its steps go back: it was resumed, or its counter restarted.
+
+The later values count. `lr` may change there; with --restarts, any numeric setting may.
+--restarts continue gives no HOLDS if the loss diverges before a restart and then starts afresh.
+
+Ranks may print at their own pace: if over 80 % of the steps have a row of each, the rows are sorted
+by step. Whole logs that follow each other need --column seed=rank.
+"""
 
 from itertools import pairwise
 

@@ -1,4 +1,12 @@
-"""Printed lines, such as "step 10: train loss 2.3", as records of named values."""
+"""Printed lines, such as "step 10: train loss 2.3", as records of named values.
+
+Only a line's first 100,000 characters are read. A bare 10/500 becomes the column `counter`, the
+words before the first number `prefix`, a closing word such as "validation" `split`, and other loose
+words `suffix`. "250 train 3.1" has the columns step, metric and loss.
+
+Numbers may precede their names, as in "2.5 loss 0.4 acc", if the last word is a known metric. A
+printed list of losses is refused if it is longer than the curve; otherwise its first value is read.
+"""
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -7,6 +7,9 @@ refuses the log and shows each series.
 Where only some steps have one more row, that row is no worker's, so a word alone sets it apart
 (`_is_occasional`). Without a word, the later value counts if it lies on the curve, as after a
 resumption.
+
+Two series differ if they are further apart than their noise explains, and by more than 2 % of the
+loss. A word is a label, a flag such as is_val, a held-out metric in the row, or a heading.
 """
 
 import numpy as np

@@ -1,4 +1,15 @@
-"""Which rows of a log belong to its training curve."""
+"""Which rows of a log belong to its training curve.
+
+These are left out:
+
+- Validation: losses named so, lines that say so before or directly after the loss, and rows that a
+  column labels so.
+- Summaries, if they name the loss differently, lack the other lines' counters, or have a word such
+  as "finished" before the loss.
+- A progress bar of another length in the last epoch, as from Keras' `evaluate`. In other epochs it
+  is refused: --where 'end of counter=500' keeps the bars of 500 steps.
+- NaN or infinity that the run recovers from, as after a skipped mixed-precision step.
+"""
 
 from collections.abc import Mapping
 

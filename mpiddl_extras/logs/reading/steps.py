@@ -1,4 +1,17 @@
-"""From the counter of a log to the number of updates."""
+"""From the counter of a log to the number of updates.
+
+Of several counters, global_step or num_updates comes first, then step or iter, batch,
+current_steps, and a bare counter. A bare counter that rises by a multiple of 16 is never taken for
+steps. Any other is if it stands beside a rate such as it/s, has the form [epoch][10/50], or rises
+by 1 within epochs. A `Step` of Weights & Biases that rises by 1 counts calls, and is refused.
+
+If a counter restarts, an epoch adds the counter's total, or else its last row if that is off the
+grid, as in 0, 20, 24. Rows 0 and 20 allow 21 to 40 steps. That range widens the interval against a
+baseline, and a theorem's verdict must hold at both ends.
+
+Without steps, epochs or rounds are counted, and no bound is evaluated. If epochs are fractions, the
+rows are counted. --column step=round takes rounds for steps.
+"""
 
 import re
 from dataclasses import dataclass, replace

@@ -2,6 +2,17 @@
 
 A layer has a name, a shape and a cost, in FLOPs or in seconds. Files spell these *fields* in many
 ways, often with a unit, as in GFLOPs or time_ms. Both formats are first turned into `_Row`s.
+
+    name     or layer   any text
+    shape    or dims    64x3x7x7, (64, 3, 7, 7) or torch.Size([64, 3, 7, 7])
+    flop     or flops, GFLOPs, MACs (2 operations each)
+    seconds  or ms, time_us, Time (s)
+
+Without either cost, a column that resembles one is refused, such as `time` with no unit. JSON has a
+list of layers, or is the result of pandas' `to_json()`. It can also give each worker's `batch` or
+`batch_size` (default: 32), and the `seconds` of an iteration (default: estimated from the layers):
+
+    {"batch": 256, "seconds": 0.1, "layers": [{"name": "head", "shape": [1000, 512]}]}
 """
 
 import re

@@ -1,4 +1,4 @@
-"""A user's model: a CSV or JSON list of layers, as described in docs/reference/files.md."""
+"""A user's model: a CSV or JSON list of layers, as described in docs/files.md."""
 
 from __future__ import annotations
 

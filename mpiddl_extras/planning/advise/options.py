@@ -41,7 +41,7 @@ class AdviseOptions(Options):
         parser.epilog = (
             "A model FILE is a CSV or JSON list of layers with name, shape and flop or seconds. A "
             'cluster FILE is TOML, at least protocol = "tcp" and gbit = 10; '
-            "see docs/reference/files.md. Only --network measured needs more than one rank."
+            "see docs/files.md. Only --network measured needs more than one rank."
         )
         add = parser.add_argument
         add(

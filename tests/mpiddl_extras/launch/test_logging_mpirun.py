@@ -1,4 +1,4 @@
-"""`launch --log`, and the worked example of docs/train/logging.md at a small size."""
+"""`launch --log`, and the worked example of docs/logs.md at a small size."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ SCRIPT = str(ROOT / "tests/mpiddl_extras/launch/scripts/digits_ddp.py")
 def example(tmp_path_factory):
     """Run the page's launches on two ranks; return their folder and the arguments of `theory`."""
     folder, questions = tmp_path_factory.mktemp("example"), []
-    for words in commands((ROOT / "docs/train/logging.md").read_text("utf-8")):
+    for words in commands((ROOT / "docs/logs.md").read_text("utf-8")):
         words = [str(folder / word) if word.endswith(".csv") else word for word in words]
         if "launch" in words:
             job = launch(2, [*words[words.index("-m") : -1], SCRIPT, "600"], 300)
             assert job.code == 0, job.all
-        elif words[1:4] == ["-m", "mpiddl", "theory"]:
+        elif words[1:4] == ["-m", "mpiddl", "theory"] and str(folder / "bsp.csv") in words:
             questions.append(words[4:])
     return folder, questions
 

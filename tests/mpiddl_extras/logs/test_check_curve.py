@@ -221,7 +221,7 @@ def test_the_plot_and_the_json_show_the_bound(tmp_path, capsys):
 @pytest.mark.slow
 def test_the_manual_shows_what_its_commands_print(capsys, monkeypatch):
     monkeypatch.chdir(Path(__file__).parents[3])
-    page = Path("docs/reference/applying-theorems.md").read_text("utf-8")
+    page = Path("docs/logs.md").read_text("utf-8")
     examples = re.findall(r"python -m mpiddl theory (.*)\n```\n\n```text\n([^`]*)", page)
     assert len(examples) == 2
     for command, output in examples:
