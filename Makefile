@@ -50,7 +50,7 @@ endif
 HOSTS ?= 4
 BANDWIDTH ?= 100mbit
 
-# The baseline of peers. On Linux it includes several GB of CUDA; docs/train/training.md has the CPU build.
+# The baseline of peers. On Linux it includes several GB of CUDA; docs/pytorch.md has the CPU build.
 TORCH ?= torch==2.13.0
 
 # What docs installs. It relies on the hooks of MkDocs 1.

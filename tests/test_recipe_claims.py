@@ -1,19 +1,14 @@
-"""The recipes meet their papers' claims as the page says, and not without their mechanisms."""
+"""The recipes meet their papers' claims as the stored runs say, and not without their mechanisms."""
 
-import sys
 from dataclasses import replace
 from math import inf, log2
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 
 from mpiddl.problems.fashion import FOLDER
-
-with patch.object(sys, "path", [str(Path(__file__).parents[1] / "docs/scripts"), *sys.path]):
-    from recipe_claim_runs import Result, Store, train
-    from recipe_claims import judge, read_claims, tune, variant_at
-    from recipe_claims_page import FOLLOW_UP
+from tests.recipe_claims.claims import FOLLOW_UP, judge, read_claims, tune, variant_at
+from tests.recipe_claims.runs import Result, Store, train
 
 CLAIMS = read_claims()
 UNSEEN_SEED = 3

@@ -70,6 +70,7 @@ def zero_one_adam(rate: float | str = 0.01, period: int = 4, warmup: int = 20) -
 
     Set it as `one_bit_adam`, for example with `warmup=36,reduce=scatter`. It lacks the paper's
     schedule of variance updates, so it saves less.
+    In a short run it sent only a fifth less than 1-bit Adam, where the paper saves far more.
 
     A network needs a smaller step size than the default, about 0.001.
 

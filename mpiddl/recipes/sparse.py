@@ -10,6 +10,7 @@ def gaussiank_sgd(rate: float | str = 0.1, ratio: float = 0.1) -> Variant:
 
     For the paper's setting, type `ratio=0.001`. If the step size decays, a residual of gradients
     learns faster: `compressor=efg+gaussiank:0.001`.
+    Without that residual, a small network lags, at 1.38 times the loss of dense SGD.
 
     Shi, Chu, Cheung & See, "Understanding top-k sparsification in distributed deep learning", 2019.
     arXiv:1911.08772
@@ -34,6 +35,7 @@ def sketched_sgd(rate: float | str = 0.1, ratio: float = 0.02) -> Variant:
     """Top-k of the mean, estimated from summed count sketches, with error feedback.
 
     For a fortyfold saving, type `ratio=0.0019`. A small network then learns slowly.
+    It ends at 2.6 times the dense loss; the paper's runs add momentum correction and candidates.
 
     Ivkin et al., "Communication-efficient distributed SGD with sketching", NeurIPS 2019.
     arXiv:1903.04488
@@ -69,6 +71,7 @@ def sparse_binary(rate: float | str = 0.1, period: int = 4, ratio: float = 0.1) 
     """Local SGD that sends the indices and mean of the largest entries of one sign.
 
     To see what it is for, type `period=10,ratio=0.01`.
+    A short run on a small network then lags, at 1.66 times the loss of dense SGD.
 
     Sattler et al., "Sparse binary compression: towards distributed deep learning with minimal
     communication", IJCNN 2019.  arXiv:1805.08768
@@ -83,6 +86,7 @@ def three_lc(rate: float | str = 0.1, sparsity: float = 1.0) -> Variant:
     A larger multiplier saves more bytes. At `sparsity=1.75`, a network learns slowly here, and a
     warning says so. A scale per layer and a residual of gradients save more, but still lag:
     ``bsp / ps:servers=1,down=diff+threelc:1.75 / efg+threelc:1.75 / layerwise / sgd:0.1``.
+    At the default, a small network's messages shrink 27 times; the paper has up to 39 to 107.
 
     Workers use error feedback. Servers reply with compressed model differences.
 
@@ -99,6 +103,7 @@ def variance_based(rate: float | str = 0.1, times: float = 1.5) -> Variant:
     """Entries accumulate in a residual and are sent once they exceed the noise.
 
     To see what it is for, type `times=2`.
+    A small network's messages then shrink 132 times, short of the expected 170; the cause is open.
 
     Tsuzuku, Imachi & Akiba, "Variance-based gradient compression for efficient distributed deep
     learning", 2018.  arXiv:1802.06058

@@ -16,7 +16,7 @@ from mpiddl.errors import ConfigurationError
 
 NOT_CUDA_AWARE = (
     "--device cuda hands GPU memory to MPI, but this MPI does not report CUDA support: load a "
-    "CUDA-aware MPI (see docs/train/gpu.md), or set MPIDDL_CUDA_AWARE=1 if this is one"
+    "CUDA-aware MPI (see docs/clusters.md), or set MPIDDL_CUDA_AWARE=1 if this is one"
 )
 
 

@@ -1,25 +1,27 @@
-"""The table of edge-case inputs in the compression package's README."""
+"""The table of edge-case inputs that `bench edges` prints."""
 
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import numpy as np
 import pytest
 
-from bench.compare.edges import COLUMNS, LENGTH, classify_error
+from bench.compare.compressors.builtin import builtin_names
+from bench.compare.edges import COLUMNS, LENGTH, classify_error, page
 from mpiddl.compression import compressors
 from mpiddl.compression.qsgd import QSGD
 
-PAGE = Path(__file__).resolve().parents[3] / "mpiddl/compression/README.md"
-ROWS = [line.strip("| ").split(" | ") for line in PAGE.read_text("utf-8").splitlines()]
-CELLS = [dict(zip(["name", *COLUMNS], row, strict=False)) for row in ROWS if row[0].startswith("[")]
 
-
+@pytest.mark.slow
 def test_finite_inputs_stay_finite_and_non_finite_ones_propagate():
-    assert len(CELLS) > 30
-    for cells in CELLS:
+    lines = page(builtin_names()).splitlines()
+    rows = [line.strip("| ").split(" | ") for line in lines if line.startswith("| `")]
+    assert [row[0].strip("`") for row in rows] == list(builtin_names())
+    assert len(rows) > 30
+
+    for row in rows:
+        cells = dict(zip(["name", *COLUMNS], row, strict=False))
         for name in ("one entry", "constant", "ties", "outlier", "tiny"):
             assert cells[name] != "not finite", cells
         for name in ("NaN", "infinity"):

@@ -8,7 +8,7 @@ It gives the mock runtime an effect, and takes the least forgiving behaviour tha
     libraries.py  NumPy stands in for cuBLAS, cuSOLVER and Thrust
     pytorch.py    on request, CPU tensors stand in for CUDA tensors
 
-It needs g++ 12 or newer on x86-64 Linux. docs/train/gpu.md lists what is not emulated.
+It needs g++ 12 or newer on x86-64 Linux. docs/clusters.md lists what is not emulated.
 
 PYTEST_DONT_REWRITE, since sitecustomize imports it before pytest does.
 """

@@ -14,6 +14,7 @@ import pytest
 import mpiddl
 from mpiddl.checkpoint import lock
 from mpiddl.errors import CheckpointError
+from tests.code_blocks import blocks
 from tests.launcher import HANG, ROOT, environment, launch, mpirun
 
 pytestmark = [
@@ -35,7 +36,7 @@ mpiddl.Trainer.step = step
 
 
 def test_the_relaunch_loop_survives_two_kills_and_ends_as_serial_sgd(tmp_path):
-    section = (ROOT / "docs/train/checkpoints.md").read_text("utf-8").partition("## Relaunching")[2]
+    section = (ROOT / "docs/training.md").read_text("utf-8").partition("## Another number")[2]
     script, loop, *_ = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
     (tmp_path / "train.py").write_text(KILL + script)
     env = environment()
@@ -55,10 +56,24 @@ def test_the_relaunch_loop_survives_two_kills_and_ends_as_serial_sgd(tmp_path):
     np.testing.assert_allclose(found, x, rtol=0, atol=1e-12)
 
 
+def test_the_guides_program_resumes_as_if_it_had_never_stopped(tmp_path):
+    program, *_ = blocks((ROOT / "docs/training.md").read_text("utf-8"), "python")
+
+    def losses(folder, epochs):
+        (tmp_path / folder).mkdir(exist_ok=True)
+        job = launch(2, ["-c", f"import os; os.chdir({str(tmp_path / folder)!r})\n{program}", epochs])
+        assert job.code == 0, job.all
+        return re.findall(r"loss (\S+)", job.out)
+
+    assert losses("stopped", "3") + losses("stopped", "5") == losses("whole", "5")
+    resumed, whole = (mpiddl.load_model(tmp_path / f / "checkpoint") for f in ("stopped", "whole"))
+    np.testing.assert_equal(resumed, whole)
+
+
 @pytest.mark.parametrize(("code", "requeues"), [(0, 0), (1, 5), (138, 8)])
 def test_the_slurm_scripts_limit_only_the_retries_after_failures(tmp_path, code, requeues):
-    page = (ROOT / "docs/train/checkpoints.md").read_text("utf-8")
-    with_srun, with_mpirun = re.findall(r"```bash\n(#!.*?)```", page, re.DOTALL)
+    page = (ROOT / "docs/clusters.md").read_text("utf-8")
+    with_srun, with_mpirun = (block for block in blocks(page, "bash") if "--requeue" in block)
     slurm = f"srun() (exit {code}); mpirun() (exit {code}); scontrol() (echo $1)"
     for job_id, script in enumerate([with_srun, with_mpirun]):
         attempts = f"{slurm}; SLURM_JOB_ID={job_id}; for _ in $(seq 8); do (\n{script}) done"

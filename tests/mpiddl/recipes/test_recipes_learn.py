@@ -1,7 +1,7 @@
 """At a tuned step size, each recipe learns nearly as well as dense SGD, or warns at the start.
 
-This is the quick form of docs/reference/recipes.md. The digits are fitted so well that ratios of
-losses mean little, so "nearly as well" is dense SGD's loss in at most three times its steps.
+The digits are fitted so well that ratios of losses mean little, so "nearly as well" is dense SGD's
+loss in at most three times its steps.
 """
 
 from __future__ import annotations

@@ -36,8 +36,8 @@ def folder(comm, tmp_path):
 @pytest.mark.sampled(most=4)
 @pytest.mark.parametrize("variant", [*TWELVE, "local:4 / ps:servers=1", "asp / ps:servers=1"])
 def test_the_guides_program_loads_what_it_last_evaluated(comm, folder, monkeypatch, variant):
-    guide = (ROOT / "docs/train/training.md").read_text("utf-8")
-    (program,) = (code for code in blocks(guide, "python") if "mpiddl.Trainer(" in code)
+    guide = (ROOT / "docs/training.md").read_text("utf-8")
+    (program,) = (code for code in blocks(guide, "python") if "mean_model()" in code)
     evaluated = []
 
     def slow_step(self, gradient, step=mpiddl.Trainer.step):
@@ -52,7 +52,7 @@ def test_the_guides_program_loads_what_it_last_evaluated(comm, folder, monkeypat
 
     monkeypatch.setattr(mpiddl.Trainer, "step", slow_step)
     monkeypatch.setattr(mpiddl.Trainer, "mean_model", recorded)
-    monkeypatch.setattr(sys, "argv", ["arrays.py", variant])
+    monkeypatch.setattr(sys, "argv", ["fit.py", "6", variant])
     monkeypatch.chdir(folder)
     names = {}
     exec(program, names)

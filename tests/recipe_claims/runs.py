@@ -1,4 +1,4 @@
-"""Simulate one run for recipe_claims.py, and keep its result in recipe_claim_runs.csv."""
+"""Simulate one run of a claim, and keep its result in runs.csv."""
 
 import csv
 import warnings
@@ -149,7 +149,8 @@ class Store:
         """Return a stored result."""
         key = Key.of(variant, setup, seed)
         if key not in self.results:
-            raise LookupError(f"{variant} has not run on {setup.name}: run recipe_claims.py")
+            remedy = "run python -m tests.recipe_claims"
+            raise LookupError(f"{variant} has not run on {setup.name}: {remedy}")
         self.used.add(key)
         return self.results[key]
 

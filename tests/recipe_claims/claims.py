@@ -1,24 +1,18 @@
-"""Check that each recipe does what its paper is for, as recipe_claims.toml states it.
+"""A claim about a recipe, and its verdict from tuned runs of the recipe and a baseline."""
 
-python docs/scripts/recipe_claims.py                all claims; trains only the missing runs
-python docs/scripts/recipe_claims.py --again dgc    train the claims of one recipe again
-"""
-
-import argparse
 import tomllib
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
 from math import isfinite, nan
 from pathlib import Path
 from statistics import fmean
 
-from recipe_claim_runs import Result, Setup, Store
-
 from mpiddl.recipes import recipes
 from mpiddl.variant import Variant
+from tests.recipe_claims.runs import Result, Setup
 
 CLAIMS = Path(__file__).with_suffix(".toml")
+FOLLOW_UP = "follow_up"  # the group of claims that were chosen after a miss, and are not counted
 SEEDS = (0, 1, 2)  # the first one also chooses the step sizes
 MAX_DOUBLINGS = 8  # ends the search for a step size if every run diverges
 
@@ -148,38 +142,3 @@ def judge(claim: Claim, run: Runner) -> Verdict:
 
     rate, baseline_rate = claim.rates
     return Verdict(claim, runs_of(claim.variant, rate), runs_of(claim.baseline, baseline_rate))
-
-
-def summary(verdict: Verdict) -> str:
-    """Return one line for the terminal."""
-    measured = measures(verdict.recipe.mean, verdict.baseline.mean)
-    figures = [
-        f"{name} {measured[name]:.4g} (limit {limit:g})"
-        for name, limit in verdict.claim.limits.items()
-    ]
-    return f"{verdict.claim.name} {'MISSES' if verdict.missed else 'holds'}: {', '.join(figures)}"
-
-
-def main() -> None:
-    """Check the claims that the command line names, or else all."""
-    parser = argparse.ArgumentParser(usage=__doc__)
-    parser.add_argument("names", nargs="*", help="claims or recipes")
-    parser.add_argument("--again", action="store_true", help="replace the stored runs")
-    arguments = parser.parse_args()
-
-    claims = read_claims()
-    names = set(arguments.names)
-    if unknown := names - set(claims) - {claim.recipe for claim in claims.values()}:
-        parser.error(f"{CLAIMS.name} has no claim or recipe {', '.join(sorted(unknown))}")
-
-    store = Store()
-    run = partial(store.read_or_train, again=arguments.again)
-    for claim in claims.values():
-        if not names or names & {claim.name, claim.recipe}:
-            print(summary(judge(claim, run)), flush=True)
-    if not names:
-        store.drop_unused()
-
-
-if __name__ == "__main__":
-    main()
