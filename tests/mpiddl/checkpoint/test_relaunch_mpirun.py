@@ -61,7 +61,9 @@ def test_the_guides_program_resumes_as_if_it_had_never_stopped(tmp_path):
 
     def losses(folder, epochs):
         (tmp_path / folder).mkdir(exist_ok=True)
-        job = launch(2, ["-c", f"import os; os.chdir({str(tmp_path / folder)!r})\n{program}", epochs])
+        job = launch(
+            2, ["-c", f"import os; os.chdir({str(tmp_path / folder)!r})\n{program}", epochs]
+        )
         assert job.code == 0, job.all
         return re.findall(r"loss (\S+)", job.out)
 

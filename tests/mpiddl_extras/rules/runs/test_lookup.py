@@ -57,10 +57,12 @@ def show(capsys, monkeypatch):
 
 
 @slow
-def test_the_index_of_recipes_is_current():
-    script = runpy.run_path(str(ROOT / "docs/scripts/recipe_index.py"))
-    is_current = script["PAGE"].read_text("utf-8") == script["page"]()
-    assert is_current, "run: python docs/scripts/recipe_index.py"
+def test_every_recipe_has_a_rule_and_a_theorem_or_the_reason_why_not():
+    for name in recipes:
+        found = theory_of(f"recipe:{name}")
+        assert str(recipes[name]()) in found.notes[0]
+        assert bool(found.rule) != bool(found.why_no_rule), name
+        assert bool(found.theorem) != bool(found.why_no_theorem), name
 
 
 @pytest.mark.slow
