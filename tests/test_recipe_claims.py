@@ -1,4 +1,4 @@
-"""The recipes meet their papers' claims as the stored runs say, and not without their mechanisms."""
+"""The recipes meet their papers' claims as stored, and not without their mechanisms."""
 
 from dataclasses import replace
 from math import inf, log2
