@@ -1,6 +1,6 @@
 """Rules: an algorithm written as one synchronous round, and what follows from it.
 
-A rule is a function `rule(worker, state, lr)`; docs/study/rules.md has the language. The tracer in
+A rule is a function `rule(worker, state, lr)`; docs/rules.md has the language. The tracer in
 `rules.runtime` records a linear rule as straight-line programs, which this package reads.
 
 | module        | content                                                 |

@@ -26,4 +26,13 @@ Nonconvex and convex losses need three more:
 
 It all relies on the tracer in `rules.runtime`: `recording`, `tracing`, `program`, `state`
 and `isolation`.
+
+The checker runs one round of the rule on unknown vectors. Sums, means and gossip are linear. Each
+gradient, compression and sample adds a new unknown, and the assumptions become *facts*: quadratic
+inequalities in these unknowns. A proof has three inequalities about a Lyapunov function V. A
+*certificate* holds the coefficients of V and, for each inequality, a multiplier for each fact. All
+of it is tested in rational arithmetic.
+
+`prover.theorem`, `prover.descent.theorem` and `prover.last_iterate.theorem` state what a
+certificate proves. They must be trusted too.
 """

@@ -11,6 +11,11 @@ module checks that both are allowed:
 
 Momentum rests at x = x0 and m = 0. Written with the previous model in place of m, it rests at
 x = previous = x0; so its first round must set `previous` to the model, and not leave it at zero.
+
+For most rules, the step size s lr on f gives the same models as the step size lr on s f. This is
+tested by giving each value of the rule a unit, and such a rule is *scalable*. For 0 < s <= 1 and
+strongly convex losses, s f is L-smooth and (s mu)-strongly convex. So one certificate with a
+smaller mu covers a range of step sizes. `levels` treats the other losses.
 """
 
 from collections import defaultdict

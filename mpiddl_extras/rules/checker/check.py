@@ -6,6 +6,8 @@ negative for an inequality. Then
     larger - smaller + constants = sum of multiplier * (fact + its constant) + remainder,
 
 and it remains to test that the remainder is a positive quadratic form.
+
+Its matrix must be positive definite, apart from rows of zeros.
 """
 
 from collections import defaultdict

@@ -9,6 +9,27 @@ D(y) is the mean of that function over the workers.
 
 On strongly convex losses c is the optimum x*, and all points are offsets from it. The mean of b is
 then 0, and D(y) is f(y) - f* if all workers hold the same y. `smooth` treats the other losses.
+
+For two points, write d = x - y and e = u(x) - u(y). Smooth, mu-strongly convex losses obey
+
+    D(x) - D(y) - <u(y), d>  >=  |e|² / (2 L) + mu L / (2 (L - mu)) |d - e / L|².
+
+Noise is orthogonal to every earlier unknown. It is independent between the workers, so its mean has
+at most the variance sigma² / n, and its deviation sigma² (1 - 1 / n).
+
+A compression adds an error e with |e|² <= omega |v|². If it is unbiased, e is orthogonal to earlier
+unknowns like noise. A sample keeps a worker with the probability p. Its error has the variance
+p (1 - p) |v|², and only the deviation of v leaves any of it in the mean.
+
+A stale read of v with the limit tau adds the last v and its recent changes to the state. Let d_1,
+..., d_tau be the changes up to now, the newest first. The read returns v - sum_k e_k, where a
+worker with the delay t has e_k = d_k for k <= t, and e_k = 0 otherwise. So <e_k, d_j - e_j> = 0 for
+j <= k, whatever the delays are. They are settled before the round, so its later noise is orthogonal
+to each e_k, and all outcomes of a coin share them. Two reads never share their e_k, even if they
+read the same vector.
+
+The first state holds the resting value of v, and no changes. A run returns its first v for a delay
+that reaches back further. That is the same as a shorter delay, which the proof covers.
 """
 
 from abc import ABC, abstractmethod

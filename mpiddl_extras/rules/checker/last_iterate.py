@@ -20,6 +20,9 @@ multiplies V by 1 - rho and adds c. Since a error <= V,
 No inequality contains mu, so one certificate serves all its values. A smaller step size s limit
 stands for the losses s f, as in `levels`. They have the constant s mu, so rho is proportional to
 the step size.
+
+The weight a must be the same at all levels. rho <= decay is the printed limit of mu lr. That limit
+and the factor of rho are rounded down.
 """
 
 from fractions import Fraction

@@ -13,6 +13,11 @@ like a certificate for one step size. A constant whose multiplier is zero at the
 the factor s^k in the bound. That is how the order in the step size is proved.
 
 A certificate for the limit alone has only the third level.
+
+Last, the bound for s f is turned into one for f. Values of f have gained the factor s, squares of
+gradients s², and R² none. So Delta is divided by s, which is the term Delta / (lr T). The first
+gradient is bounded by |grad f(x0)|² <= 2 L Delta, and on convex losses Delta <= L R² / 2. Negative
+coefficients are dropped, and all others are rounded up.
 """
 
 from collections import defaultdict

@@ -1,4 +1,11 @@
-"""From the trace of a rule to instructions with exact factors. What is not listed is refused."""
+"""From the trace of a rule to instructions with exact factors. What is not listed is refused.
+
+One inequality must hold in all rounds, which excludes schedules and periods that depend on the
+round. The first rounds may fill a queue, or set `state.previous = state.x`. Weight decay and a
+compressed model depend on where the origin is, so the rule does not rest at the optimum. Gossip
+needs the eigenvectors of one symmetric matrix. `worker.grads` would need an assumption on the loss
+of each row, and with `worker.rank` the workers would run different programs.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace

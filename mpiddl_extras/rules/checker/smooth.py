@@ -10,6 +10,23 @@ share, and the rest. As in `facts`:
 The checker treats these as unknowns. A `Fact` is an inequality between them: form + constant >= 0.
 No fact about u and D contains b, so a rule in which b cancels needs no assumption on the workers'
 data. `forms` defines the parts MEAN and DEVIATION; a point is *shared* if it has no deviation.
+
+Convex losses obey the inequality of `facts` with mu = 0. A loss that is only smooth becomes convex
+and 2 L-smooth when L |x|² / 2 is added. With d = x - y and e = u(x) - u(y), it then reads
+
+    |D(x) - D(y) - <u(x) + u(y), d> / 2|  <=  L |d|² / 4 - |e|² / (4 L).
+
+The centre is the virtual iterate z. A gradient step from z cannot end below f*, so f(z) - f* is at
+least |grad f(z)|² / (2 L).
+
+For 0 < s <= 1, the losses s f are (s L)-smooth. That gives *sharper* facts, which contain s:
+
+    E D(next z) <= s L / 2 E |next z - z|²        |e|² <= s² L² |d|²
+
+The first enters twice: times 1 - s, and times s. Convex losses have a third, for each point y. It
+is the sum of the descent lemma from y to z and of convexity from y to x*:
+
+    f(z) - f* <= <b + u(y), z - x*> + s L / 2 |y - z|²
 """
 
 from collections.abc import Iterator

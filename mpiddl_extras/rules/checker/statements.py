@@ -5,6 +5,9 @@
     end      mean_i |x_i - x*|²      <= V(state) + constants
 
 Each has its own unknowns. `lyapunov` says what the terms of V are.
+
+Call their constants a, b and b'. They are multiples of R², sigma² and zeta². Together, the
+inequalities bound the error after t rounds by rate^t a + b / (1 - rate) + b'.
 """
 
 from typing import NamedTuple

@@ -1,8 +1,7 @@
 """Prove a theorem about a rule: find a Lyapunov function, and check it in exact arithmetic.
 
-docs/maintain/proofs-mathematics.md has the mathematics. Only `checker` must be trusted, and the
-code that states its results. A fault elsewhere can lose a proof, but cannot make the checker accept
-a false one.
+`checker` has the mathematics. Only it must be trusted, and the code that states its results. A
+fault elsewhere can lose a proof, but cannot make the checker accept a false one.
 
 | module           | content                                                                  |
 |------------------|--------------------------------------------------------------------------|

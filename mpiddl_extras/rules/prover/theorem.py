@@ -1,4 +1,16 @@
-"""What a certificate proves. Every number here comes from the checker, and is rounded safely."""
+"""What a certificate proves. Every number here comes from the checker, and is rounded safely.
+
+The number n of workers enters the inequalities only through the rule's own factors, the graph, a
+sample, and the mean of independent compression errors. The noise enters through the constants
+sigma² / n and sigma² (1 - 1 / n), whose values the check never uses. So a certificate is valid for
+every n if the rule can be traced without access to n, to a graph or to a sample, and no worker
+compresses on its own without bias.
+
+Of a graph, the check uses only an interval around its eigenvalues. For a theorem about a given
+interval, within (-1, 1), the rule is traced with one matrix that has an eigenvalue at each end. The
+fact about the mean of compression errors is then left out, and strongly convex losses get the two
+constants of the noise too. So only the rule's own factors and samples can still depend on n.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,41 @@
 """Compute what is known of a rule: predictions where it can be traced, and measurements by runs.
 
 Nothing is judged here. NaN stands for a number that is not known.
+
+Linear models and the quadratics het, spec and iso get the whole analysis. A linear rule is traced,
+and the trace must reproduce the run of the function itself. Its curve is then predicted. So are its
+other properties, if its rounds are equal after at most 300. With coins, samples, a schedule, a
+counter or a time-varying graph, those are measured. The predicted compressors are topk, sign, fp16,
+identity, randk and qsgd. `worker.grads` is not predicted for softmax.
+
+    property      predicted by                           measured by
+    curve         the Gaussian moments of a round        the mean of at least 256 runs
+    largest step  a round's eigenvalues at the optimum   runs from near the optimum, without noise
+                                                         and heterogeneity
+    bias          the moments' fixed point with exact    runs with exact gradients, until they
+                  gradients                              settle
+    noise floor   the same with stochastic gradients     the same, with about 100 runs
+    speed-up      n^k, if 2 n workers on the same        the same ratio of runs
+                  shards have 2^-k of the noise
+
+Coins, samples and compressors stay random with exact gradients, so their variance counts as bias.
+With a full batch, the noise floor is the bias. One worker has neither bias nor speed-up. The
+largest step of a rule that compresses is only measured, and so are bias and speed-up with top-k,
+sign or fp16. The MPI run must equal its replay to 1e-8; its bytes are those of its second half.
+
+The largest step is local: far from the optimum, or with noise, a smaller step can diverge, and Adam
+trains far above it. The search goes 4,096 times beyond both the step size and 1 / L, and gives inf
+if it finds no limit. It assumes that every step below a stable one is stable, and sees only the
+first 500 gradients of a schedule.
+
+A linear rule with equal rounds runs for at most 32,768 gradients per worker. Any other runs for
+8,192, or more if its rounds are long, so a later step of a schedule is not seen. Above 2,048
+gradients in a round, the properties need a larger budget. Without a trace there are 16 runs for the
+curve, and one for each property.
+
+The budget is spent in this order: the first run and its checks, which are never interrupted; the
+trace, the formulas and the curve; the largest step, the floor, the bias and the speed-up; and, in
+the command, the proof. A rule that compresses and has no trace needs more than the default.
 """
 
 from __future__ import annotations

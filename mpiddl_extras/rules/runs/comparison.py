@@ -1,6 +1,24 @@
 """Tune each rule's step size, measure how soon it reaches a target, and tell ties from wins.
 
 The search takes other runs than those that are reported.
+
+A rule reaches the target when the mean of its runs first does. It may leave it again, which the
+final value shows. A lower target favours rules with less noise and bias.
+
+The search seeks the least cost of the target, or else the best final value. It starts where a rule
+moves as fast as SGD, so a factor on `lr` changes nothing, and goes up to about a million times
+higher or lower. It finds a local best to within 19 %. With exact gradients that is 4 %, and a rule
+must also be at the target when the run ends. There are at least 4 reported runs, and the search
+takes half as many. A rule without any randomness has one run.
+
+An interval is for the cost at which the expected metric meets the target, at the chosen step size.
+It comes from resampling the reported runs. It leaves out the uncertainty of the search, so it holds
+the cost at the truly best step size less often than 95 % of the time. One rule beats another only
+if it is more than 10 % better in 97.5 % of the resamples. More runs can resolve a tie.
+
+In a ranking by the final result, the cost only chooses the figure's axis. A rule finishes its last
+round, so choose steps that are a multiple of all periods. `final_interval` is Student's 95 %
+interval. `final_ties` comes from paired t-tests, without a correction for the number of pairs.
 """
 
 from collections.abc import Callable, Iterator, Sequence

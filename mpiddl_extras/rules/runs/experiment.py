@@ -1,4 +1,21 @@
-"""A whole comparison, as `compare_rules` and the command both set it up, and its description."""
+"""A whole comparison, as `compare_rules` and the command both set it up, and its description.
+
+With any shards, f is the mean over all rows. A worker's *weight* is the size of its shard over the
+mean size. The weighting says where it enters:
+
+    loss     `worker.grad` is that of the worker's mean loss times its weight, plus the penalty.
+             `mean` and `sum` treat all workers alike.
+    average  `worker.grad` is that of the worker's mean loss, plus the penalty. `mean` and `sum`
+             multiply each worker's value by its weight. On unequal shards, `mix` is refused.
+
+Both give the same synchronous SGD. With local steps, a large shard takes larger ones under `loss`.
+Under `average` with unequal shards, `worker.sample` also sets the drawn workers' total weight. For
+a mean over them, divide their sum by `getattr(worker, "sampled_weight", m)`, as `fedavg` does.
+
+The sharding `dirichlet:ALPHA` divides each class in proportions from a Dirichlet distribution. A
+small alpha gives each worker few classes, and very unequal shards. A worker that draws no row takes
+one from the largest shard. A regression has no classes, and is refused.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,11 @@ there would need in its place.
 
 A score waits until the workers synchronize, so a period costs the same however it is written and
 whatever else is sent within it. Until a run shows such a period, any exchange of arrays is scored.
+
+Workers synchronize if they gossip a whole vector, or hold one model after an exchange. So an unused
+message can bring a score forward in two ways: as a whole vector in `mix`, and as an array in a rule
+that never synchronizes. A score's resolution is 1 % of the steps, or 6 % on a network. With exact
+gradients it is one step, up to step 5,000.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,20 @@
-"""The verdict of a comparison: who wins, and what a reader must know before believing it."""
+"""The verdict of a comparison: who wins, and what a reader must know before believing it.
+
+These are its warnings:
+
+    unless more steps take ...  That rule has spent less in its whole run than the winner, so it
+                                has not lost yet.
+    No consensus                At the end, the workers' own models are over twice as far off as
+                                both their mean and the target. See `final_gap_of_workers`.
+    stay APART                  Nothing brings the workers' models together.
+    Rare runs decide the mean   A few unlucky runs make up most of it. Runs that were not drawn
+                                could raise it by any amount, so the interval ends in "more".
+    To finish a round           A long period made this rule run over 10 % longer than the others,
+                                or any longer in a ranking by the final result.
+    The target is met early     On a network, a rule met it within an eighth of the steps, which
+                                says little about the end.
+    The shards' sizes differ    One is at least twice as large as another, so weighting matters.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,4 +1,25 @@
-"""The verdict on a rule, as one line of findings. Capitals mark what a user should look into."""
+"""The verdict on a rule, as one line of findings. Capitals mark what a user should look into.
+
+    no bias            The formulas say so or, without formulas, the gap f - f* falls below 1e-20. A
+                       gap that only gets below 1e-10 is reported as that bound, and is 0 in the
+                       table. For raw least squares, both scale with the squared labels.
+    BIASED             With exact gradients, the gap and the model both settle away from the
+                       optimum. In small letters, the bias is below 0.5 % of the noise floor.
+    falls as 1 / n     The formula says so or, without one, the measured power is from 0.8 to 1.6.
+    most of the floor  The noise is less than half of the floor, so more workers help little. The
+                       rest is bias or an offset, which the noise itself may cause.
+    CONTRADICT         The runs on these data decide one of these differently from the formulas.
+    UNSTABLE           The step size exceeds the largest step. With a schedule, or if the rule is
+                       not linear or does not settle: the runs end above the initial loss.
+    APART              Nothing brings the workers' models together in 4,096 gradients, so the rest
+                       of the verdict is about their mean.
+    NEVER WRITTEN      A name of the state is only read, so it is probably misspelt.
+    ONLY from x = 0    From another start, the model moves even at a tiny step size.
+
+`?` marks a prediction that is off by more than 5 %, or 15 % with top-k, plus three standard errors.
+Usually the runs are then far from Gaussian, and a smaller step size helps. `judging` has the other
+thresholds.
+"""
 
 from collections.abc import Iterator
 from math import inf, isnan, nan

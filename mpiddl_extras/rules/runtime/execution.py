@@ -63,7 +63,7 @@ Transfer = Callable[[Communicator], Task[Array]]
 SPINNING_RANKS_PER_CORE = 2
 LANGUAGE = (
     "A rule computes with NumPy arrays and worker.grad, grads, mean, sum, mix, compress, coin, "
-    "sample, stale, layers, n, rank and round; see docs/study/rules.md"
+    "sample, stale, layers, n, rank and round; see docs/rules.md"
 )
 SIGNATURE = "Write def my_rule(worker, state, lr), with defaults for any other parameters"
 SAME_CALLS = (

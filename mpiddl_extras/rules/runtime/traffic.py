@@ -6,6 +6,22 @@
 
 Calls of `mean` and `sum` share a round unless a gradient lies between them, as SCAFFOLD's model and
 control variate do. Each `mix` of a vector reaches one hop further, and so takes a round of its own.
+
+So two means share a round even if the second needs the first. To gossip two vectors in one round,
+write `a, b = worker.mix(np.stack([a, b]))`. `steps` are the gradients of the busiest worker.
+
+`messages` says in which form a vector travels. A value takes 8 bytes in float64. Top-k also sends
+its indices, and random-k none. A vector that is equal on all workers does not travel. Downloads and
+the headers by which workers compare their calls are not counted.
+
+Of n workers, a dense mean takes 2 (n - 1) vectors, and a compressed one n (n - 1) payloads. `mix`
+takes one payload for each neighbour. A dense sum of m senders takes m + n - 2 vectors, since it
+reaches every worker. A server would move 2 m, so compare federated rules by `upload`. Where sparse
+vectors would cost more, their sum is dense, but `upload` still counts the short form.
+
+To send a result of `compress` in a later round, keep it in the state as an array of its own. A sum
+such as `h + worker.compress(v)` travels dense, so keep the mean of h in the state, as `ef21` does.
+No rank is a server, so compressing a mean saves no bytes.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,72 @@
-"""The worker that a rule sees when it runs directly, on real arrays."""
+"""The worker that a rule sees when it runs directly, on real arrays.
+
+docs/rules.md lists its methods. This is the rest of the language of rules.
+
+**Functions.** A rule is a public function with three required parameters. Other functions and
+callable objects may serve as helpers. Other step sizes, such as a server's, are options or
+multiples of `lr`, since every search varies `lr` alone. A worker may make 20,000 calls in a round.
+An exception, or workers that make different calls, end the command with exit code 2 and the lines.
+
+**Vectors.** `state.m = v` stores a copy, and 0 stands for the zero vector. Entries, slices, layers
+and arrays computed from layers change in place, as in NumPy. A `+=` whose result is lost is an
+error; `lost_updates` says when. A rule that uses layers is measured, but not predicted or proved.
+
+**The state** may hold vectors, numbers and lists. A previous model starts at zero like any other
+name, but a network does not. So write `if worker.round == 0: state.previous = state.x`. These tests
+for an unassigned name also work:
+
+    state.m is None     But it is zero inside a list, a dict or an attribute, in `== None` and in
+                        `None is state.m`.
+    m is None           For a variable or an argument that got `state.m` in this round. But it is
+                        zero if the rule then computes with that None, or rejects it.
+    hasattr             Also a default of `getattr`, and `except AttributeError`. But it is zero if
+                        the rule fails with the default, or under a broad `except`.
+
+Rules behave the same on Python 3.11 to 3.15. If these tests cannot be found under a later Python,
+every rule is refused.
+
+**Graphs** are written as after `gossip:`, such as "exponential,gamma=0.3", or as an n x n matrix
+whose row i has the weights of worker i. A time-varying graph advances with the round. The default
+is "ring,gamma=0.5", whose matrix is (I + W) / 2.
+
+**Compressors** have no memory such as `ef+`; keep a residual in the state. An unbiased one is not
+scaled down for error feedback; multiply by `contraction_scale`. With `powersgd`, `gtopk` and others
+that the workers compute together, all must call `compress`. It returns the worker's contribution,
+whose `mean` costs no further bytes. Low-rank compressors need softmax or a network.
+
+**A server** is a vector that is computed from results of `mean` or `sum` and the initial model
+alone. `compress` draws once for it, and once per worker for any other. A rule that cannot be traced
+draws once whenever the workers' vectors are equal. `traffic` says how bytes are counted.
+
+**Samples.** The result is a tuple, also of one vector:
+
+    def train():
+        return local_steps(state.x) - state.x
+
+    (change,) = worker.sample(clients, train)
+    state.x += worker.sum(change) / clients
+
+`train` may only read variables and take gradients. It is an error to change the state, an outer
+variable or a seeded generator, or to communicate or compress. That check leaves out the globals of
+installed packages. A worker that skips `train` counts as many steps as the busiest drawn one. All
+workers call it under `RuleOptimizer`, and if the module keeps state other than batch norm's.
+
+**Stale reads.** A worker keeps `limit` + 1 copies of the vector. A delay that reaches back before
+the first call gives the first value. The k-th read of a round continues the k-th of the last round,
+so their number, limits and shapes must not change: read before a branch, not inside it. Each read
+has its own delay. Read the model, not the gradient: `stale(grad(x), limit)` may use one batch
+several times, and delays that follow the noise then leave an error that no step size removes.
+
+**Globals.** Every rank executes the file, and each worker of each run gets its own copy of the
+globals that the rule uses. So a rule cannot report through them. Arrays above 64 kB need space in
+the temporary folder. Workers in one process share the following, so keep no state there:
+
+- the attributes of classes and of other modules;
+- the globals of methods, of functions in a container, and of imported functions, unless they are
+  objects of your own classes that the rule uses too;
+- what Python cannot copy, such as open files, locks and generators;
+- a NumPy generator without a seed, so that the workers draw different numbers.
+"""
 
 from __future__ import annotations
 

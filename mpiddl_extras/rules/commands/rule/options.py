@@ -63,7 +63,7 @@ class RuleOptions(DataOptions, FolderOptions):
     def add_arguments(parser: Parser) -> None:
         """Declare the flags."""
         parser.epilog = (
-            "A rule is a public function rule(worker, state, lr); see docs/study/rules.md. "
+            "A rule is a public function rule(worker, state, lr); see docs/rules.md. "
             "Each rank is a worker, unless --workers is given. "
             "The exit code is 1 if a rule is unstable, and 2 if it "
             "cannot be run."

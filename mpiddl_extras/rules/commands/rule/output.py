@@ -1,4 +1,16 @@
-"""The results of `bench rule` in the terminal, as JSON and as a report; rank 0."""
+"""The results of `bench rule` in the terminal, as JSON and as a report; rank 0.
+
+An entry of rules.json has the fields of the result of `analyse_rule`, and these keys:
+
+    plot            the lines of its first picture
+    constants       the data's, at the optimum; empty on networks and above 1,000,000 rows times
+                    parameters
+    proof           for those data: text, min_step_size, max_step_size, steps and gap_bound
+    formulas        a string for `sympy.sympify`, or null, under each key; names that SymPy reserves
+                    are quoted, as in "Symbol('beta')"
+    formulas_latex  the same as LaTeX
+    formula_notes   where each formula holds
+"""
 
 from collections.abc import Iterable, Sequence
 from math import isnan

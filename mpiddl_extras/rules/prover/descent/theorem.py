@@ -1,6 +1,25 @@
 """What a certificate proves on nonconvex or convex losses. Every number comes from the checker.
 
 `checker.descent` defines the measure, and `checker.levels` a claim and its summands.
+
+The order follows from the powers of lr in the terms that do not fall with T:
+
+- If one has no factor lr, the bound keeps a floor. Another proof might not.
+- If only sigma² / n has the first power, and the bound holds for any n, the speed-up is linear.
+- Otherwise the order is in T alone, although the rule may have a linear speed-up. The factors of a
+  bound for one n may grow with n, and on a ring they do so quickly.
+
+Its constants depend on the rule's options, the compressor and the graph. So may the number of
+rounds from which the leading term dominates.
+
+A certificate has bounds for several limits lr_1 < lr_2 < ..., and the first is printed. Where a
+coefficient of bound k + 1 exceeds that of all earlier ones, `proof.bound` gains the excess, times
+(lr / lr_k)^j with 0 <= j <= 12. That factor is positive, and at least 1 from lr_k on. So at each
+step size, the sum is at least one of the bounds that hold there. The added terms are negligible at
+the step sizes of a long run. `proof.bound_at_step` is the minimum of the two printed bounds.
+
+In a printed virtual iterate, `stale#1[0]` is the last argument of the first stale read.
+`stale#1[1]`, `stale#1[2]`, ... are its changes before that, the newest first.
 """
 
 from __future__ import annotations

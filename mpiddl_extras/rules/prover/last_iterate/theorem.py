@@ -4,6 +4,9 @@
 *decay*, in (0, 1], is the share of U that the inequality of a step has to spare. It limits the
 contraction that is proved: a round has the factor 1 - rho, for rho = speed mu lr <= decay.
 PL is the Polyak-Lojasiewicz condition, |grad f|² >= 2 mu (f - f*).
+
+The tuned step size has rho >= 2 log T / T, so the first term of the bound is O(1 / T²). A term of
+the floor with the k-th power of the step size is O((log T / T)^k).
 """
 
 from fractions import Fraction

@@ -2,6 +2,21 @@
 
 `writing` makes its source, `parts` refuses what that has not used, and `simulation` compares it
 with what the library trains.
+
+These parts are covered. Any other part or option is refused by name.
+
+    synchronization  whatever does not depend on timing
+    architecture     allreduce without `group`, ps without `down`, gossip, dcd;
+                     uncompressed d2, tracking and easgd
+    compression      of the whole model: plain, ef, efg, ecq, diff; without gossip, diana
+    optimizer        sgd, momentum, quasi_global and adam, without schedules or weight decay
+
+Before each use, the rule must match the library's simulation to 1e-9, past all warm-ups. That test
+has 32 parameters and usually at most 16 workers.
+
+`lr` stands for the first optimizer's step size. One in the name, as in `slowmo:0.5`, is used unless
+`--lr` or a sweep replaces it. `--graph`, `--compressor` and `--eigenvalues` never change a variant.
+The short names `top-k`, `rand-k` and `asp` are read as variant strings.
 """
 
 import shlex
