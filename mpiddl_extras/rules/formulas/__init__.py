@@ -16,7 +16,6 @@
 | `runs`       | runs of the rule on a quadratic, without symbols or algebra              |
 | `check`      | the comparison of a formula with those runs                              |
 | `printing`   | factored formulas as text, MathML and LaTeX                              |
-| `bounds`     | a theorem's step sizes and error terms, held against the exact ones      |
 | `time_limit` | a limit on the CPU time of a block                                       |
 
 **The model.** Along one eigenvector of the Hessian, worker i has the gradient h (x - x*) + b_i plus

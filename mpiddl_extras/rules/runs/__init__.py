@@ -19,7 +19,6 @@
 | `prove`, `proof_replay`        | `prove_rule`; the test that a rule runs as it was traced      |
 | `any_graph`                    | the matrix that stands for an interval of eigenvalues         |
 | `proving`                      | the step sizes that are proved for the data's constants       |
-| `quadratics`                   | the written theorems against the survey's rules on quadratics |
 | `budget`, `status`             | the time that an analysis may take; what a call is working on |
 
 The shipped rules and what runs them are in `mpiddl.rules`. The commands are in

@@ -5,10 +5,10 @@ import numpy as np
 from bench.predictions.translate import describe_channel
 from mpiddl.compression.channels import parse_channel
 from mpiddl.rules import survey
-from mpiddl_extras.rules.formulas.bounds import Comparison, compare
 from mpiddl_extras.rules.formulas.model import Model
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
 from mpiddl_extras.rules.runtime.tracing import Rule
+from tests.mpiddl_extras.rules.formulas.bounds import Comparison, compare
 from theory.catalogue import THEOREMS
 from theory.communication.mixing import mixing_matrix
 

@@ -1,9 +1,9 @@
 """Derived formulas against known closed forms and plain simulations, and their checks and forms."""
 
+import inspect
 import json
 import pickle
 import re
-import runpy
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import cache, partial
@@ -24,9 +24,9 @@ from mpiddl_extras.rules.formulas.printing import MAX_LENGTH, TEXT
 from mpiddl_extras.rules.formulas.result import LABELS, Formulas
 from mpiddl_extras.rules.formulas.series import Series
 from mpiddl_extras.rules.formulas.symbols import c, gap, h, lr, n, omega, sigma, x_star, zeta
-from mpiddl_extras.rules.runs import quadratics
-from mpiddl_extras.rules.runs.quadratics import on_lazy_ring
 from tests.mpiddl_extras.rules.formulas import formula_rules as rules
+from tests.mpiddl_extras.rules.formulas import quadratics
+from tests.mpiddl_extras.rules.formulas.quadratics import on_lazy_ring
 from theory import symbols as notation
 from theory.catalogue import THEOREMS
 
@@ -437,13 +437,45 @@ def test_the_time_limit_keeps_the_finished_formulas(monkeypatch, in_thread):
 
 @pytest.mark.slow
 def test_the_manual_shows_what_its_rules_print():
-    manual = (DOCS / "study/formulas.md").read_text("utf-8")
-    examples = re.findall(r"```python\n([^`]*)```\n\n```text\n([^`]*)\n```", manual)
-    assert len(examples) == 4
-    for code, text in examples:
-        namespace = {}
-        exec(code, namespace)
-        assert repr(formulas_of([*namespace.values()][-1])) == text
+    manual = (DOCS / "rules.md").read_text("utf-8")
+    ((code, text),) = re.findall(r"```python\n([^`]*)```\n\n```text\n([^`]*)\n```", manual)
+    namespace = {}
+    exec(code, namespace)
+    assert repr(formulas_of(namespace["momentum"])) == text
+
+
+def periodic(worker, state, lr, H=4):
+    state.x -= lr * worker.grad(state.x)
+    if (worker.round + 1) % H == 0:
+        state.x = worker.mean(state.x)
+
+
+PAIRS = np.kron(np.eye(2), np.full((2, 2), 0.5))
+
+
+def two_levels(worker, state, lr, H=4):
+    y = state.x - lr * worker.grad(state.x)
+    state.x = worker.mix(y, PAIRS) if (worker.round + 1) % H else worker.mean(y)
+
+
+def decayed(worker, state, lr, wd=0.01):
+    state.x -= lr * (worker.mean(worker.grad(state.x)) + wd * state.x)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("function", "limit", "offset"),
+    [
+        (periodic, "lr < 2 / h", "lr c (H - 1) / (2 h) + O(lr²)"),
+        (two_levels, "lr < 2 / h", "lr c_between (H - 1) / (2 h) + O(lr²)"),
+        (decayed, "lr < 2 / (h + wd)", "-wd x_star / (h + wd) + O(lr)"),
+    ],
+    ids=["period", "groups", "decay"],
+)
+def test_periods_groups_and_weight_decay_print_their_formulas(function, limit, offset):
+    printed = repr(formulas_of(function))
+    assert limit in printed
+    assert offset in printed
 
 
 @pytest.mark.slow
@@ -506,27 +538,15 @@ def test_text_stays_text_in_html():
 
 @pytest.mark.slow
 def test_every_rule_of_the_survey_has_its_formulas():
-    page = runpy.run_path(str(DOCS / "scripts/survey_formulas.py"))["page"]()
-    assert page.count("| On quadratics | Formula |") == 10
-    assert "no formula:" not in page
-
-
-@pytest.mark.slow
-def test_the_formulas_that_the_page_leaves_out_are_those_of_sgd():
-    script = runpy.run_path(str(DOCS / "scripts/survey_formulas.py"))
-    page = (DOCS / "reference/survey-formulas.md").read_text("utf-8")
-    tables = re.findall(r"^## (\w+)\n(?:(?!^## ).)*?Formula \|\n\S+\n(.*?)\n\n", page, re.M | re.S)
-    shown = {name: by_label(table.splitlines()) for name, table in tables}
-    assert len(shown) == 10
-
-    for name, rows in shown.items():
-        rule = script["on_lazy_ring"](getattr(survey, name))
-        derived = by_label(script["formula_rows"](derive(rule, script["WORKERS"])))
-        assert shown["sgd"] | rows == derived, name
-
-
-def by_label(rows):
-    return {row.split("|")[1]: row for row in rows}
+    derived = {
+        name: derive(on_lazy_ring(function), 4)
+        for name, function in inspect.getmembers(survey, inspect.isfunction)
+    }
+    without = {name for name, formulas in derived.items() if formulas.reason}
+    assert without == {"stale_sgd", "error_feedback", "ef21", "choco"}
+    assert len(derived) == 14
+    for name in derived.keys() - without:
+        assert "no formula:" not in repr(derived[name]), name
 
 
 @pytest.mark.slow

@@ -2,9 +2,9 @@
 
 import json
 import re
+from fractions import Fraction
 from functools import partial
 from math import inf, isnan
-from pathlib import Path
 
 import numpy as np
 import pytest
@@ -17,19 +17,22 @@ from mpiddl.__main__ import main
 from mpiddl.rules import gallery, survey
 from mpiddl_extras.rules.analysis.quadratic import QuadraticTask
 from mpiddl_extras.rules.analysis.task import Task
+from mpiddl_extras.rules.checker.facts import Assumptions
 from mpiddl_extras.rules.commands.prove import heartbeat
 from mpiddl_extras.rules.prover.data import variance_bounds
-from mpiddl_extras.rules.prover.search import best_rate
+from mpiddl_extras.rules.prover.result import limit_on_quadratics
+from mpiddl_extras.rules.prover.search import best_rate, largest_steps
+from mpiddl_extras.rules.prover.theorem import Question
 from mpiddl_extras.rules.runs.prove import question_of
 from mpiddl_extras.rules.runs.proving import prove_on_data, with_bound
 from mpiddl_extras.rules.runs.setting import task_of
 from tests.launcher import wait_until
+from tests.mpiddl_extras.rules.formulas.quadratics import on_lazy_ring
 from tests.mpiddl_extras.rules.prover.strongly_convex_checks import OPTIONS
 from theory.curves.objective import LinearModel
 
 pytestmark = pytest.mark.slow
 
-DOCS = Path(__file__).resolve().parents[4] / "docs"
 SGD = "def sgd(worker, state, lr):\n    state.x -= lr * worker.mean(worker.grad(state.x))\n"
 
 
@@ -142,15 +145,14 @@ def test_these_rules_of_the_gallery_have_a_proof(name):
     assert best_rate(question_of(name, getattr(gallery, name), OPTIONS), 0.1, 1, 1)
 
 
-def test_the_survey_s_proved_step_sizes_are_near_the_limits_on_quadratics():
-    """tests/mpiddl_extras/rules/formulas/test_formulas.py holds the page to what is computed."""
-    page = (DOCS / "reference/survey-formulas.md").read_text("utf-8")
-    rows = re.findall(r"^\| \[(\w+)\]\(#\w+\) \|.*\| ([\d.]+) \| (\S+) \|$", page, re.M)
-    assert len(rows) == 13
-    near = [name for name, proved, limit in rows if limit != "-" and name != "momentum"]
-    assert len(near) == 9
-    for name, proved, limit in rows:
-        assert name not in near or 0.97 * float(limit) <= float(proved) < float(limit)
+@pytest.mark.parametrize(
+    "name", "sgd pipe_sgd local_sgd easgd d_psgd d2 gradient_tracking qsgd scaffold".split()
+)
+def test_the_survey_s_proved_step_sizes_are_near_the_limits_on_quadratics(name):
+    rule = on_lazy_ring(getattr(survey, name))
+    claims = largest_steps(Question(rule, 4, Assumptions(L=Fraction(1), mu=Fraction(1, 10))))
+    limit = limit_on_quadratics(rule, 4, curvature=1)
+    assert 0.97 * limit <= claims[0].step_size < limit
 
 
 def test_the_command_saves_and_checks_certificates(tmp_path, capsys):
