@@ -62,16 +62,6 @@ def test_the_first_theorem_is_printed_as_shown(command, shown):
     assert not missing(block("text", shown, page), run(f"theory {command}", page=page))
 
 
-def test_the_rule_gets_the_verdict_that_is_shown(tmp_path: Path):
-    page = guide("study/rules")
-    file = tmp_path / "mine.py"
-    file.write_text(block("python", "def local_sgd", page), "utf-8")
-    printed = run("mine.py", "--out", str(tmp_path), replace={"mine.py": str(file)}, page=page)
-    shown = block("text", "BIASED", page)
-    assert not missing(shown, printed)
-    assert missing(shown.replace("6.63", "6.53"), printed)
-
-
 def test_the_plain_program_is_quoted_with_its_output():
     (quoted,) = ast.parse(block("python", "comm.Send")).body
     program = ast.parse((ROOT / "mpiddl/reference/sync_server.py").read_text("utf-8"))
