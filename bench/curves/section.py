@@ -14,7 +14,7 @@ HOW_PREDICTED = (
     "How a curve is predicted: runs of SGD scatter around a mean. mpiddl computes from the update "
     "rule how each step changes that mean and scatter, which it approximates by a normal "
     "distribution. That gives the expected loss without looking at any run. The manual's page "
-    "docs/course/prediction.md has a worked case, with a bug that misses its curve."
+    "docs/course/1-synchronous-sgd.md has a worked case, with a bug that misses its curve."
 )
 CHECKS_INTRO = (
     "Each variant was trained under MPI and must equal an independent NumPy reference on the same "

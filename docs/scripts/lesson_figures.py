@@ -36,10 +36,7 @@ from mpiddl_extras.planning.survey.fit import INFINIBAND, MODELS
 from mpiddl_extras.planning.survey.methods import METHODS
 from mpiddl_extras.planning.survey.table import calibration_table
 from mpiddl_extras.rules.api import analyse_rule, compare_curves
-from mpiddl_extras.rules.prover.result import RuleProof
-from mpiddl_extras.rules.prover.trials import Trial, squared_distances
 from mpiddl_extras.rules.runs.curves import CurveComparison
-from mpiddl_extras.rules.runs.prove import prove_rule, question_of
 from mpiddl_extras.rules.runs.result import RuleAnalysis
 from mpiddl_extras.rules.runs.setting import task_of
 from theory.curves.draws import Draws
@@ -60,15 +57,6 @@ def delayed_sgd(worker, state, lr, delay):  # type: ignore[no-untyped-def]
 def compressed_sgd(worker, state, lr):  # type: ignore[no-untyped-def]
     """Step along the mean of the compressed gradients."""
     state.x -= lr * worker.mean(worker.compress(worker.grad(state.x)))
-
-
-def scaffold_with_slip(worker, state, lr, period=8):  # type: ignore[no-untyped-def]
-    """Run the faulty round of lesson 7."""
-    y = state.x
-    for _ in range(period):
-        y = y - lr * (worker.grad(y) - state.h)
-    state.x = worker.mean(y)
-    state.h = (state.x - y) / (period * lr)
 
 
 def data_constants(workers: int, sharding: str) -> dict[str, Array]:
@@ -198,61 +186,6 @@ def staleness(figure: Figure) -> None:
     axes.set(xlabel="delay τ", xticks=list(results), xlim=(-0.2, 3.2), ylim=(0, 10))
 
 
-def step_limits(figure: Figure) -> None:
-    """Each way to save communication lowers the proved step size."""
-    prove = partial(prove_rule, losses="nonconvex")
-    panels: dict[tuple[str, str], dict[float, RuleProof]] = {
-        ("stale_sgd", "longest delay τ"): {
-            delay: prove(partial(survey.stale_sgd, delay=delay)) for delay in (1, 2, 4, 8)
-        },
-        ("local_sgd", "period H"): {
-            period: prove(partial(survey.local_sgd, period=period)) for period in (1, 2, 4, 8)
-        },
-        ("d_psgd", "spectral gap 1 − λ"): {
-            gap: prove("d_psgd", graph=f"complete,gamma={gap}") for gap in (0.4, 0.2, 0.1, 0.05)
-        },
-        ("error_feedback", "density of top-k"): {
-            density: prove("error_feedback", compressor=f"topk:{density}")
-            for density in (0.4, 0.2, 0.1, 0.05)
-        },
-    }
-
-    all_axes = figure.subplots(1, len(panels), sharey=True)
-    for axes, ((rule, label), proofs) in zip(all_axes, panels.items(), strict=True):
-        values = list(proofs)
-        limits = [proof.max_step_size for proof in proofs.values()]
-        axes.loglog(values, limits, "o", color=COLOURS[1])
-        axes.set(title=rule, xlabel=label)
-        axes.set_xticks(values, labels=[f"{value:g}" for value in values])
-        axes.xaxis.set_inverted(values[0] > values[-1])
-        print(f"  {rule}: {limits} at {values}")
-    all_axes[0].set_ylabel("largest proved step size")
-    all_axes[0].yaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
-    all_axes[0].yaxis.set_major_formatter("{x:g}")
-
-
-def last_iterate(figure: Figure) -> None:
-    """One formula bounds the runs for every mu."""
-    proof = prove_rule("stale_sgd", mu="any")
-    assert proof.bound is not None
-    options = {"L": 1.0, "mu": 0.1, "workers": 4} | (prove_rule.__kwdefaults__ or {})
-    rule = question_of("stale_sgd", survey.stale_sgd, options).rule
-    rounds = np.arange(1, 3001)
-    values = {"lr": 0.1, "R": 1, "sigma": 0.1, "n": 4}
-
-    for axes, mu in zip(figure.subplots(1, 2, sharey=True), (0.1, 0.02), strict=True):
-        trial = Trial(workers=4, L=1, mu=mu, sigma=values["sigma"], runs=32)
-        distances = squared_distances(rule, trial, values["lr"], len(rounds))
-        on_flattest = distances[:, 0].mean(axis=-1)  # all its curvatures are mu
-        bound = sp.lambdify("t", proof.bound.subs(values | {"mu": mu}))(rounds)
-
-        axes.semilogy(rounds, bound, "--", color=COLOURS[1], label="proved bound")
-        axes.semilogy(rounds, on_flattest, color=COLOURS[0], label="mean of 32 runs")
-        axes.set(title=f"μ = {mu}", xlabel="round t")
-        print(f"  mu = {mu}: floor {on_flattest[-500:].mean():.3g}, bound {bound[-1]:.3g}")
-    figure.axes[0].set_ylabel("squared distance from x*")
-
-
 def gossip(figure: Figure) -> None:
     """A sparse graph saves messages, and adds bias."""
     curves = {
@@ -290,19 +223,6 @@ def error_feedback(figure: Figure) -> None:
         }
         draw_property(axes, "noise_floor", "share", results, label=label, colour=colour)
     axes.set_xlabel("share of the entries that is sent")
-
-
-def own_rule(figure: Figure) -> None:
-    """The faulty SCAFFOLD keeps a part of the bias of local SGD."""
-    figure.set_figwidth(6)
-    axes = figure.subplots()
-    rules = {"local SGD": survey.local_sgd, "SCAFFOLD with the slip": scaffold_with_slip}
-    for (label, rule), colour in zip(rules.items(), COLOURS, strict=False):
-        results: dict[float, RuleAnalysis] = {
-            period: analyse_rule(partial(rule, period=period)) for period in (2, 4, 8)
-        }
-        draw_property(axes, "bias", "period", results, label=label, colour=colour)
-    axes.set_xlabel("period H")
 
 
 def round_seconds(architecture: str, n: int, size: int, network: mpiddl.Network) -> float:
@@ -430,16 +350,13 @@ PICTURES: dict[str, Callable[[Figure], None]] = {
     "local-sgd": local_sgd,
     "timelines": timelines,
     "staleness": staleness,
-    "step-limits": step_limits,
     "gossip": gossip,
     "unbiased-compression": unbiased_compression,
     "error-feedback": error_feedback,
-    "own-rule": own_rule,
     "ring-hops": ring_hops,
     "allreduce-cost": allreduce_cost,
     "overlap": overlap,
     "model-intensity": model_intensity,
-    "last-iterate": last_iterate,
     "seeded-bug": seeded_bug,
 }
 

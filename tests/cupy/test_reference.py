@@ -52,7 +52,7 @@ def test_all_ranks_stop_with_one_remedy_if_the_mpi_of_one_is_not_cuda_aware():
 
 
 def test_the_course_shows_the_wrong_sum_and_the_right_one():
-    page = (ROOT / "docs/course/algorithms.md").read_text("utf-8")
+    page = (ROOT / "docs/course/7-allreduce.md").read_text("utf-8")
     section = page.partition("\n## Two mistakes")[2]
     job = launch(2, ["-m", "mpi4py", "-c", blocks(section, "python")[0]])
     assert job.code == 0, job.all

@@ -18,7 +18,7 @@ from bench.schedules.section import section
 from bench.schedules.table import ScheduleRecord, print_schedules
 from mpiddl import Network, core, train
 from mpiddl.schedule import priority
-from tests.launcher import ROOT
+from tests.code_blocks import blocks, lesson
 from tests.mutants.catalogue import MUTANTS
 from tests.sampling import sweep
 
@@ -41,7 +41,8 @@ def test_the_lesson_shows_the_table_and_claims_what_it_shows():
     records = table(WORKERS)
     assert {record.verdict for record in records} == {"HOLDS"}
     assert all(record.least <= record.measured for record in records)
-    assert "\n".join(printed(records)) in (ROOT / "docs/course/8-overlap.md").read_text("utf-8")
+    (shown,) = (block for block in blocks(lesson(8), "text") if "least possible" in block)
+    assert shown.replace("[...]\n", "") in "\n".join(printed(records))
 
     resnet = {record.method: record.measured for record in records[:7]}
     bert = {record.method: record.measured for record in records[7:14]}

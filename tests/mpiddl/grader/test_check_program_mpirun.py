@@ -10,7 +10,8 @@ from tests.mpiddl.reference.reference_driver import FOLDER
 
 pytestmark = pytest.mark.slow
 
-PAGE = (ROOT / "docs/course/own-program.md").read_text("utf-8")
+INDEX = (ROOT / "docs/course/index.md").read_text("utf-8")
+PAGE = INDEX.partition("\n## Check your own program\n")[2]
 (PROGRAM,) = blocks(PAGE, "python")
 LOCAL = next(commands(PAGE))[-2:]
 SLIPS = {
