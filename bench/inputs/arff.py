@@ -2,12 +2,6 @@
 
 Commas and white space both separate values. Single or double quotes protect them, a backslash
 escapes the next character inside quotes, and % starts a comment.
-
-    numeric, real, integer   numbers
-    nominal                  categories, or numbers if all declared values are numbers; a value must
-                             be declared, and ? without quotes is missing
-    string                   categories or identifiers, like text in a CSV file
-    date                     not converted: leave it out with --ignore-column
 """
 
 import re

@@ -1,14 +1,4 @@
-"""From the columns of a table to features: missing values, categories and identifiers.
-
-Every column but the label is a feature, with these exceptions, each of which draws a notice:
-
-identifiers    At least 10 texts that all differ, or over 20 that mostly differ, are left out.
-index columns  Integer or text IDs under an empty name, `Unnamed: 0`, `index` or `id` are skipped.
-               They still count in `--label NUMBER`. An `id` with repeats stays a feature.
-
-Categories are compared exactly, so `red`, `Red` and `red.` are three. The header may be the comment
-that `numpy.savetxt` writes. If the features' names are numbers, give the label's name to --label.
-"""
+"""From the columns of a table to features: missing values, categories and identifiers."""
 
 import re
 import unicodedata
