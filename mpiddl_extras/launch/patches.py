@@ -11,6 +11,8 @@ The script sees:
   also covers the variant's exchanges, but not closing. A wait of one minute is reported.
 - Its own DDP object, with `no_sync()`, unused and ignored parameters, static graphs and subgroups.
   The variant's schedule replaces `bucket_cap_mb`. Post-accumulate hooks run before the average.
+- A heap that keeps room for the gradients, once it wraps a model on the CPU. Its own MALLOC_
+  variables stay in force.
 - Neither Gloo's name and error messages, nor DDP's private logging data.
 
 Where gradients are averaged, a write to the weights on one rank makes the replicas differ, as under

@@ -7,6 +7,9 @@ later than the others. Such a step is counted *late*, when the script has alread
     `count_skipped`   this worker sees that a gradient was discarded (skipped_steps.py)
     `catch_up`        another worker waits for it in a round (waits.py)
     `align`           all workers are in one collective, and compare their counts
+
+A step is not counted if its learning rates and gradients are all zero and no backward pass came
+before it. `torch.distributed.checkpoint` takes such a step to create the optimizer's state.
 """
 
 from dataclasses import dataclass, field
