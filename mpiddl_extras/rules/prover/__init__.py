@@ -20,7 +20,6 @@ fault elsewhere can lose a proof, but cannot make the checker accept a false one
 | `result`         | the result of `mpiddl.prove_rule`                                        |
 | `saved`          | a certificate as JSON                                                    |
 | `data`           | the constants of a linear model, and the bound for them                  |
-| `trials`         | runs on hard functions, which no proved bound may lie below              |
 """
 
 from mpiddl_extras.rules.checker.errors import NoProofError as NoProofError

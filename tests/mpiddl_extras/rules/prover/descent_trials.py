@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import numpy as np
 
 from mpiddl_extras.rules.prover.descent.theorem import ProvedBound, RoundedBound
-from mpiddl_extras.rules.prover.trials import DIMENSION, PROBLEMS, Oracle, states
 from mpiddl_extras.rules.runtime.tracing import Rule
+from tests.mpiddl_extras.rules.prover.trials import DIMENSION, PROBLEMS, Oracle, states
 from theory.curves.algorithm import Array
 
 KNOTS = np.linspace(-4, 4, 65)

@@ -7,8 +7,8 @@ from typing import NamedTuple
 import numpy as np
 
 from mpiddl_extras.rules.prover.last_iterate.theorem import LastIterateBound
-from mpiddl_extras.rules.prover.trials import DIMENSION, Oracle
 from tests.mpiddl_extras.rules.prover.descent_trials import measured_points
+from tests.mpiddl_extras.rules.prover.trials import DIMENSION, Oracle
 from theory.curves.algorithm import Array
 
 WAVY_MU = 0.0219  # the least f'(x)² / (2 f(x)) of the wavy loss, which is near x = 2.2

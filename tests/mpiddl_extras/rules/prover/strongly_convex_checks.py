@@ -12,11 +12,11 @@ from mpiddl_extras.rules.checker.errors import NoProofError
 from mpiddl_extras.rules.checker.facts import HETEROGENEITY, RADIUS, variance_name
 from mpiddl_extras.rules.prover.search import best_rate, largest_steps, least_bound, slower_rate
 from mpiddl_extras.rules.prover.theorem import NumericBound, Question
-from mpiddl_extras.rules.prover.trials import Trial, squared_distances
 from mpiddl_extras.rules.runs.prove import prove_rule, question_of
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
 from mpiddl_extras.rules.runtime.recording import Worker
 from mpiddl_extras.rules.runtime.state import State
+from tests.mpiddl_extras.rules.prover.trials import Trial, squared_distances
 
 OPTIONS = {"L": 1.0, "mu": 0.1, "workers": 4} | (prove_rule.__kwdefaults__ or {})
 RULES: dict[str, RuleFunction] = {

@@ -18,9 +18,9 @@ from mpiddl.rules import gallery, survey
 from mpiddl_extras.rules.checker.errors import RejectedError
 from mpiddl_extras.rules.checker.last_iterate import LastIterateConditions
 from mpiddl_extras.rules.prover.step_sizes import rising_proofs
-from mpiddl_extras.rules.prover.trials import DIMENSION
 from tests.mpiddl_extras.rules.prover import last_iterate_checks
 from tests.mpiddl_extras.rules.prover.last_iterate_trials import Losses, Problem
+from tests.mpiddl_extras.rules.prover.trials import DIMENSION
 
 both_classes = pytest.mark.parametrize("losses", ["strongly convex", "pl"])
 
