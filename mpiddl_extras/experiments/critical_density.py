@@ -2,7 +2,7 @@
 
 Theorem     ef-sgd-nonconvex with delta = k/d. The lowest density at which the bound applies and is
             within 25% of its value at density 1 must add at most 25% measured error.
-            theory.testbed.exact.noise gives the exact error, hence the critical density to one grid
+            exact/masks.py gives the exact error, hence the critical density to one grid
             step
 Problem     f = |x|^2 / 2 with additive noise, started at the minimum; independent random-k with
             error feedback (ef+randk:k/d). The step size is the one that bsp-nonconvex recommends

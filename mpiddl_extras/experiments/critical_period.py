@@ -2,7 +2,7 @@
 
 Theorem     local-sgd-convex-iid, local-sgd-nonconvex. The largest H whose bound is within 25% of
             the bound at H = 1 must add at most 25% measured error. Both bounds are loose, so this
-            is their practical reading, not a theorem. theory.testbed.bias gives the exact error,
+            is their practical reading, not a theorem. exact/curvature.py gives the exact error,
             hence the critical H to one grid step
 Problem     homogeneous workers: softplus, since H has no effect on quadratics with a common
             Hessian. Heterogeneous workers: f_i = (1 + c_i / 3) |x|^2 / 2 + <s_i, x> with zeta2 = 1,
@@ -62,7 +62,7 @@ class CriticalPeriod(Claim):
 
     subject = Subject(
         "the bound's period H adds at most 25% error; critical H as predicted",
-        "local-sgd, theory.testbed.bias",
+        "local-sgd, exact moments",
     )
 
     def jobs(self, budget: ClaimBudget) -> list[Job]:

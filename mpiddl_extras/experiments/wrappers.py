@@ -26,7 +26,7 @@ class UnequalCurvature(ProblemWrapper):
     """A quadratic with f_i(x) = f(x) + spread c_i |x|^2 / 2 + <s_i, x>.
 
     The c_i are the coefficients of the shifts s_i = sqrt(zeta2) c_i u. They sum to zero, so f and
-    its minimum are unchanged. The model has one layer. See `theory.testbed.bias` for the analysis.
+    its minimum are unchanged. The model has one layer. See exact/curvature.py for the analysis.
     """
 
     inner: Quadratic
