@@ -28,101 +28,43 @@ markdown_extensions:
       slugify: !!python/object/apply:pymdownx.slugs.slugify { kwds: { case: lower } } # as on GitHub
 nav:
   - index.md
-  - Overview and limits: source/README.md.md
-  - contents.md
   - Learn:
-      - About the course: course/index.md
+      - course/index.md
       - course/1-synchronous-sgd.md
       - course/2-local-sgd.md
       - course/3-staleness.md
       - course/4-gossip.md
       - course/5-unbiased-compression.md
       - course/6-error-feedback.md
-      - course/7-your-own-rule.md
-      - course/8-allreduce.md
-      - course/9-overlap.md
-      - course/10-table-of-rates.md
-      - course/11-proof-to-network.md
-      - course/12-which-is-fastest.md
-      - course/prediction.md
+      - course/7-allreduce.md
+      - course/8-overlap.md
+      - course/9-table-of-rates.md
+      - course/10-which-is-fastest.md
       - The notebook: course/notebook.md
-      - course/own-program.md
-      - course/algorithms.md
       - course/answers.md
-  - The bench:
-      - study/bench.md
-      - study/own-data.md
-      - study/sweep.md
-      - study/library.md
-      - In detail:
-          - reference/bench-reference.md
-          - reference/bench-checks.md
-          - reference/bench-experiments.md
-          - reference/schedules.md
-  - The theory:
-      - Verify the theory: maintain/theory.md
-      - reference/survey-rates.md
-      - reference/theorems.md
-      - reference/survey-formulas.md
-      - study/own-proof.md
-      - reference/applying-theorems.md
+  - Compare and check:
+      - bench.md
+      - bench-checks.md
+      - theory.md
+      - extending.md
   - Train:
-      - train/training.md
-      - train/allreduce.md
-      - train/uneven.md
-      - train/gpu.md
-      - train/clusters.md
-      - In detail:
-          - reference/training-reference.md
-          - reference/memory.md
+      - training.md
+      - variants.md
+      - clusters.md
   - Look up:
-      - reference/variants.md
-      - reference/commands.md
+      - files.md
+      - performance.md
       - api.md
-      - reference/recipes.md
-      - reference/recipe-claims.md
-      - reference/performance.md
-      - reference/break-even.md
-      - reference/versions.md
-      - reference/files.md
-      - reference/glossary.md
-      - source/CHANGELOG.md.md
-  - "Extra: your own algorithm":
-      - study/rules.md
-      - study/compare.md
-      - study/papers.md
-      - study/formulas.md
-      - study/proofs.md
-      - study/stale.md
-      - In detail:
-          - reference/rules-reference.md
-          - reference/compare-reference.md
-          - reference/proofs-reference.md
-  - "Extra: PyTorch":
-      - train/launch.md
-      - train/auto.md
-      - train/rules.md
-      - study/torch-problem.md
-      - In detail:
-          - reference/launch-reference.md
-          - reference/local-steps-reference.md
-          - reference/auto-reference.md
-          - reference/rule-optimizer.md
-  - "Extra: further tools":
-      - study/claims.md
-      - train/logging.md
-      - train/checkpoints.md
-      - train/scaling.md
-      - train/advise.md
-      - In detail:
-          - reference/claims-reference.md
-          - reference/reading-logs.md
-          - reference/advise-reference.md
+      - theorems.md
+      - rates.md
+  - Extras:
+      - pytorch.md
+      - rules.md
+      - proofs.md
+      - claims.md
+      - logs.md
+      - planning.md
   - Maintain:
       - source/CONTRIBUTING.md.md
-      - maintain/architecture.md
-      - maintain/proofs-mathematics.md
-      - maintain/calibration.md
-      - maintain/mutants.md
-      - maintain/ci.md
-      - maintain/releases.md
+      - architecture.md
+      - source/CHANGELOG.md.md

@@ -13,7 +13,7 @@ from tests.launcher import ROOT, launch, mpirun
 pytestmark = pytest.mark.slow
 
 API = runpy.run_path(str(ROOT / "docs/scripts/api.py"))
-GUIDES = ("README.md", "docs/index.md", "docs/course/*", "docs/study/*", "docs/train/*")
+GUIDES = ("README.md", "docs/course/*", "docs/*.md")
 PROMPT = ">>> "
 # Examples initialize MPI and write files, so they get a process and folders of their own. They see
 # only the imports that api.md states, and none of their module's names.
@@ -73,7 +73,7 @@ def guides():
     """Yield the text of the guides, and the cells of their notebooks without the outputs."""
     for pattern in GUIDES:
         for file in ROOT.glob(pattern):
-            if file.suffix == ".md":
+            if file.suffix == ".md" and file != API["PAGE"]:
                 yield file.read_text("utf-8")
             elif file.suffix == ".ipynb":
                 for cell in json.loads(file.read_text("utf-8"))["cells"]:

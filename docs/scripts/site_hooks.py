@@ -1,7 +1,8 @@
 """MkDocs hooks that turn pages written for GitHub into a site that needs no other server.
 
-A linked source file, folder or page outside the manual becomes a page under `source/`. Formulas
-become MathML, which browsers typeset themselves. A notebook becomes a page with its stored outputs.
+The README is the home page. A linked source file, folder or other page outside the manual becomes a
+page under `source/`. Formulas become MathML, which browsers typeset themselves. A notebook becomes
+a page with its stored outputs.
 """
 
 # Only `make docs` installs MkDocs.
@@ -29,6 +30,8 @@ def site_path(path: Path, docs: Path) -> Path:
     """Return the place of a file or folder of the repository among the site's sources."""
     if path.is_relative_to(docs) and path.suffix in AS_THEY_ARE:
         return path.relative_to(docs)
+    if path == docs.parent / "README.md":
+        return Path("index.md")
     if path.suffix == ".ipynb":
         return path.relative_to(docs).with_suffix(".md")
     name = path.relative_to(docs.parent).as_posix().lstrip(".")  # MkDocs omits hidden files
@@ -90,6 +93,7 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
     """Add a page for everything that the manual links, directly or through other pages."""
     docs = Path(config.docs_dir).resolve()
     pages = [docs / file.src_uri for file in files.documentation_pages()]
+    pages += docs.parent.glob("README.md")
     for page in pages:  # the list grows
         text, targets = relink(page, docs)
         name = site_path(page, docs).as_posix()

@@ -1,4 +1,9 @@
-"""`mpiddl.prove_rule`. "One proof" in docs/maintain/architecture.md follows a call."""
+"""`mpiddl.prove_rule`. A proof is a Lyapunov function V, which three steps find.
+
+The tracer calls the rule on symbolic vectors, and gets one round as instructions with exact
+factors. The checker turns those into the inequalities that V must meet. The prover bisects for the
+largest step size, and solves a semidefinite program for each attempt.
+"""
 
 import shlex
 from collections.abc import Mapping

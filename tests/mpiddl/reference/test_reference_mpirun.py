@@ -253,7 +253,7 @@ def test_the_command_of_the_course_ends_a_job_in_which_one_rank_fails(tmp_path):
 
 def cells():
     """Yield the variant and the program of each cell in the README's table of variants."""
-    section = README.partition("## Twelve variants")[2].partition("\n## ")[0]
+    section = README.partition("## Read the algorithms")[2].partition("\n## ")[0]
     header, _, *rows = (line.split("|")[1:-1] for line in re.findall(r"^\|.*", section, re.M))
     for label, *entries in rows:
         for column, entry in zip(header[1:], entries, strict=True):
