@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.output.schema import NONCONVEX
+from tests.code_blocks import has_numbers
 from tests.launcher import ROOT, launch, mpirun
 from tests.source_files import PACKAGES
-from theory.rates.cells import order_of_cell
-from theory.rates.formats import typeset_order
+from theory.catalogue import THEOREMS
+from theory.rates.methods import TABLE_OF_RATES
 
 README = (ROOT / "README.md").read_text("utf-8")
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(mpirun() is None, reason="no mpirun")]
@@ -48,18 +48,30 @@ def missing(shown, printed):
     return [line for line in lines if normalize(line) not in normalize(printed)]
 
 
-def test_the_quick_bench_prints_the_rows_that_are_shown(tmp_path: Path):
-    page = guide("index")
-    printed = run("--quick", "--out", str(tmp_path), page=page)
-    assert not missing(block("text", "HOLDS", page), printed)
+QUICK_ROWS = """
+Synchronous SGD      bsp / allreduce                          1.00      1.00   1.00   1.00  HOLDS
+Local SGD            local:4 / allreduce                      1.03      1.03   0.78   0.26  HOLDS
+ASP                  asp / ps:servers=2                       1.07      1.05   0.48   0.68  HOLDS
+Gossip               bsp / gossip:ring                        1.01      1.01   0.93   1.35  HOLDS
+"""
+
+
+def test_the_quick_bench_prints_its_known_rows(tmp_path: Path):
+    job = launch(4, ["-m", "mpiddl", "bench", "--quick", "--out", str(tmp_path)])
+    assert job.code == 0, job.all
+    assert not missing(QUICK_ROWS, job.out)
 
 
 @pytest.mark.parametrize(
-    ("command", "shown"), [("rates", "speed-up"), ("show", "condition"), ("verify", "holds")]
+    ("command", "expected"),
+    [
+        ("rates", "Local SGD 1/√(nT) + (H/T)^(2/3) + H/T similar H⁴n³"),
+        ("show", "2 Delta/(T gam) + L gam sigma2/n + L² (sum_{k=0..H-1} u_k²)/H"),
+        ("verify", "local-sgd-nonconvex: holds"),
+    ],
 )
-def test_the_first_theorem_is_printed_as_shown(command, shown):
-    page = guide("index")
-    assert not missing(block("text", shown, page), run(f"theory {command}", page=page))
+def test_the_commands_on_theorems_answer(command, expected):
+    assert not missing(expected, run(f"theory {command}"))
 
 
 def test_the_plain_program_is_quoted_with_its_output():
@@ -68,7 +80,7 @@ def test_the_plain_program_is_quoted_with_its_output():
     (function,) = (node for node in program.body if getattr(node, "name", "") == quoted.name)
     _docstring, *statements = function.body
     assert ast.unparse(quoted.body) == ast.unparse(statements)
-    shown = block("text", "from the server", guide("index"))
+    shown = block("text", "from the server", guide("course/index"))
     assert not missing(shown, run("sync_server"))
 
 
@@ -85,25 +97,15 @@ def test_the_default_run_prints_the_rows_that_are_shown(tmp_path: Path):
     assert sum(not line.startswith("  [") for line in lines) <= 100
 
 
-def test_the_table_of_rates_is_the_generated_one():
-    table = re.search(r"^\| Method .*?\n\n", README, re.MULTILINE | re.DOTALL)[0]
-    rows = table.strip().splitlines()[2:]
-    assert rows
-    measured = guide("reference/survey-rates").partition("## Measured exponents")[2]
-    for row in rows:
-        name, link, proved, powers = row.strip("| ").split(" | ")
-        rate = order_of_cell(name, NONCONVEX)
-        assert link == f"[{typeset_order(rate)}](docs/reference/theorems.md#{rate.theorem})"
-        assert rate.assumptions == ("any data" if row is rows[0] else "similar data")
-
-        a, b = proved.split(", ")
-        assert a == "1/2"
-        assert re.search(rf"\n\| {name} \| \S+ \| {re.escape(f'{powers} ({b})')} ", measured)
+def test_the_counts_of_methods_and_theorems_are_true():
+    section = README.partition("## Check a convergence bound")[2].partition("\n## ")[0]
+    in_table = {name for row in TABLE_OF_RATES.values() for name in row.theorems}
+    assert has_numbers(section, len(TABLE_OF_RATES), len(in_table), len(THEOREMS))
 
 
 def test_the_taste_prints_the_rows_that_are_shown(tmp_path: Path):
-    printed = run("--problem", "--out", str(tmp_path), page=guide("study/bench"))
-    assert not missing(block("text", "HOLDS: theory", guide("study/bench")), printed)
+    printed = run("--problem", "--out", str(tmp_path), page=guide("bench"))
+    assert not missing(block("text", "HOLDS: theory", guide("bench")), printed)
 
 
 def test_lint_covers_the_projects_code_but_not_the_readers_file():
@@ -120,7 +122,9 @@ def test_lint_covers_the_projects_code_but_not_the_readers_file():
 def test_the_script_trains_under_launch(name, shown):
     pytest.importorskip("torch")
     script = str(ROOT / "docs/train.py")
-    printed = run("--variant auto", replace={"auto": name, "docs/train.py": script})
+    job = launch(4, ["-m", "mpiddl", "launch", "--variant", name, script])
+    assert job.code == 0, job.all
+    printed = job.all
     assert shown in printed
     assert "Warning" not in printed
     losses = [float(loss) for loss in re.findall(r"loss (\d\S*)", printed)]
