@@ -1,7 +1,7 @@
 """Estimate the memory that a job needs for its data sets, before they are sent to the ranks.
 
 A job is refused only if what it certainly needs does not fit. If its estimated peak may not fit, it
-gets a warning. The fixed costs are measured: see "Memory" in docs/reference/performance.md.
+gets a warning. The fixed costs are measured: see "Memory of the bench" in docs/performance.md.
 """
 
 from __future__ import annotations

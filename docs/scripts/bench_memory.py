@@ -1,4 +1,4 @@
-"""Measure a row of "Memory" in docs/reference/performance.md.
+"""Measure the peak memory of a bench job, for docs/performance.md.
 
     python docs/scripts/bench_memory.py RANKS [ROWSxFEATURES] [OPTION ...]
 

@@ -5,7 +5,7 @@ A rung's time to a loss, per step of dense training, is
     steps (compute + (latency + exposed transfer + coding) / H)
 
 where `steps` is relative to dense training. Above `int8` it is a n^b on n workers, fitted to
-ladder.csv, which has one row per run; docs/maintain/calibration.md has the command.
+ladder.csv, which has one row per run; docs/performance.md has the command.
 stalls.py warns of variants that are like those that stall in that table.
 """
 

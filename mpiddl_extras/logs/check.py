@@ -10,7 +10,7 @@ them, and `Fit` measures them.
 `check` collects the `Evidence`. Each `_find_...` then looks for one symptom, and returns None if it
 is absent. Each `_judge...` gives the verdict on one aspect of the curve.
 
-The thresholds are heuristics. docs/maintain/calibration.md has the error rates of the verdicts.
+The thresholds are heuristics. docs/performance.md has the error rates of the verdicts.
 
 HOLDS      A fall must last to the end, within 0.15 of the predicted exponent. Unless the bound is
            met, a nonconvex theorem also needs a logged loss to fall in the second half, by a

@@ -5,7 +5,7 @@ causes no bias and late steps do not outweigh early ones. The floor is c in the 
 least-squares fit of c + A (1 + t/t0)^p, which includes geometric decay as p -> -inf. The exponent
 is the log-log slope of the excess over the floor, in the last decade in which that is measurable.
 
-The thresholds are heuristics. docs/maintain/calibration.md has the error rates of the verdicts.
+The thresholds are heuristics. docs/performance.md has the error rates of the verdicts.
 """
 
 import math

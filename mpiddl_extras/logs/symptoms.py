@@ -20,7 +20,7 @@ MAX_ONGOING_GROWTH = 10  # replaces MAX_GROWTH while a quantity other than a gra
 DRIFT_GROWTH = 2  # models drift apart if their spread grows by this factor
 NEAR_PEAK = 0.9  # and ends above this share of its peak
 
-# A rise at the end of a curve. docs/maintain/calibration.md has the error rates.
+# A rise at the end of a curve. docs/performance.md has the error rates.
 RISE_LENGTHS = 40  # numbers of last points that are tried, evenly spaced in their logarithm
 MIN_RECENT = 8  # points that give the level before the rise
 RISE_CHANCE = 1e-3  # that independent noise puts all of the last points above its quantile

@@ -1,6 +1,6 @@
 """The coarse shape of a curve: whether it falls, rises, stays level or freezes.
 
-The thresholds are heuristics. docs/maintain/calibration.md has the error rates of the verdicts.
+The thresholds are heuristics. docs/performance.md has the error rates of the verdicts.
 """
 
 import math

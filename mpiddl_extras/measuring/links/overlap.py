@@ -6,6 +6,10 @@ that two hosts suffice.
 Two further checks use ResNet-50 under all-reduce. The achievable overlap is the fraction of the
 exposed communication of `whole` that the best other schedule hides by the prediction. In addition,
 `planned` must not be slower than `whole`.
+
+The models are sized so that the link stands for one of 10 Gbit/s. They have at most a quarter of
+the real entries, so a link above 0.8 Gbit/s stands for a faster one. The predictions use two costs
+of a host that are measured with the library itself, so the table does not judge how large they are.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

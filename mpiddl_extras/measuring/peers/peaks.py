@@ -6,6 +6,25 @@ is taken over the first steps, and over the whole life of a job of peaks_script.
 
 Those jobs tune malloc so that freed memory does not count. A few more run with its defaults, as a
 user's job does, and judge what `launch` keeps of a model that has left the host.
+
+Buffers count even if they are never written, as they would on a GPU. Under `launch`, so does what
+`torch.load` returns. Shared memory and temporary files do not. PyTorch's `meta` device stands in
+for a GPU.
+
+A job needs more than these peaks in the following cases. A rank then also holds:
+
+- with all-gathered payloads, one payload of each worker; the 16-bit sum holds none;
+- with an embedding with `sparse=True`, the rows that each worker has used;
+- as a dedicated server, one shard for each worker; two under `dc_asgd` and asynchronous `easgd`,
+  and more with a compressed downlink;
+- under gossip, one model for each neighbour, or two under `ssp` and `asp`; if a neighbour is slow
+  to receive, up to 2 s + 2 unsent models under `ssp:s`, and 8 under `asp`;
+- with a compressor of differences, such as `diff+topk`, one model for each worker that sends to it;
+- while it resumes on another number of ranks, up to three models more than in training;
+- in `run` with a user's `Problem`, under SSP or ASP or with several buckets, one model, unless the
+  variant has an inner optimizer.
+
+The warm-up of `dgc` peaks at about 11 models on four ranks.
 """
 
 import json

@@ -6,6 +6,16 @@ A variant trains a task for its steps, at the task's own decaying rate, on simul
 through the training core of `launch`. Dense training does the same with shorter schedules. The
 cost is the variant's steps over those with which dense training ends at the same held-out loss.
 The tiny tasks run only `powersgd` and, with batched.py, the adaptive rungs.
+
+Dense training takes the same batches with all, two thirds and a third of the steps, and its steps
+are interpolated linearly between these runs. All workers draw from the same data. Fine-tuning runs
+on two workers only; for more, the task `small rate` stands in.
+
+Two settings were chosen on seed 0 of these tasks. The fixed outer steps were chosen on the tasks of
+192 steps, with `transformer` at a learning rate of 0.004. The owners' decay was chosen on `cnn`,
+`digits`, `characters` and `autoencoder`. The measurements use other seeds: three for the tiny tasks
+(two with `powersgd`), two for `transformer` on two workers, which differ by up to 0.55, and
+otherwise one.
 """
 
 from collections.abc import Iterator

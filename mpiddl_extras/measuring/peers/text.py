@@ -6,6 +6,10 @@ hook's run stops once it has taken longer than the best one of its seed and link
 again as a program in the hosts' namespaces, and prints all results as JSON.
 
 `--only text-short` runs the first seed at 100 Mbit/s, with `MAIN_METHODS` alone.
+
+Each rank takes 8 x 32 tokens per step, with AdamW at a constant learning rate of 0.001 after a
+warm-up. The times include imports, the first broadcast and the probe of `auto`. They leave out the
+evaluation after every eighth step.
 """
 
 import json

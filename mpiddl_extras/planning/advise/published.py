@@ -1,6 +1,14 @@
 """Published measurements beside the predictions of the cost model of `advise`; nothing is fitted.
 
 survey/results.py has the sources of Horovod's and BytePS's figures, and what is assumed for them.
+
+The survey gives 126 throughputs on 4 and 8 GPUs. The model takes the V100's step times, the speed
+of PCIe and the cap on TCP from it, so only Horovod's and BytePS's figures test the model. Three of
+the survey's series with servers seem mislabelled, and are predicted for 10 Gbit/s. With their
+published labels, the servers' error reaches +203 %.
+
+advice.json has the ranges of predicted / published - 1 as `prediction_error`. Its `model_error` is
+the error of the model that `survey` fits, on the figures of Horovod and BytePS.
 """
 
 from collections.abc import Iterator

@@ -85,6 +85,7 @@ CODEC_COSTS = {  # encoding and decoding time, in memory copies
     "ef+powersgd:4": (RUNGS["powersgd"].encode, 2 * RUNGS["powersgd"].decode),  # two factors
 }
 # The calls that compress a bucket take about 0.5 ms however small it is, like a copy of this size.
+# That was measured on two ranks of one CPU host, where it ranged from 0.1 to 1.8 ms.
 BUCKET_OVERHEAD_BYTES = 5e6
 AUTO = "allreduce:auto"
 SCATTER = "allreduce:reduce=scatter"

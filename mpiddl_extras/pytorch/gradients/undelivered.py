@@ -7,6 +7,10 @@ Idea    The sums forget old passes at the rate 1 / `MEMORY`. They are linear, so
 Cost    per reading, one uncounted all-reduce of 1 KB
 Quality The sample can miss a small layer. Exceptional gradients and sparse embeddings are left
         out. The first readings are high under error feedback, also after a compressor restarts.
+Limit   The share does not predict the loss. A small transformer with 13 % under `ef+powersgd:1`
+        ended at 3.08, against dense training's 2.54. A convolutional network with 26 % under
+        `ef+sign` ended at 0.184, against 0.170. The share of `powersgd` grows with the rank of the
+        gradient: it is about 5 % on those two, and can reach half at full rank.
 """
 
 from math import hypot

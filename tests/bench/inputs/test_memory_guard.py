@@ -19,7 +19,7 @@ def demand_of(shape, ranks, variants=0):
 
 @pytest.mark.parametrize(
     ("shape", "ranks", "variants", "measured"),
-    [  # from docs/reference/performance.md
+    [  # measured by docs/scripts/bench_memory.py, with --quick
         ((8_124, 112), 4, 0, 0.58e9),
         ((8_124, 112), 32, 0, 3.12e9),
         ((49_749, 300), 4, 1, 1.15e9),

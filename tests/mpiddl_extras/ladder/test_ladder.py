@@ -118,7 +118,7 @@ def test_the_manual_shows_the_fit_and_how_it_does_on_other_tasks(name):
             low, high = fit.interval(int(row["workers"]))
             counts[(float(row["steps"]) >= low) + (float(row["steps"]) > high)] += 1
     cells = f"`{name}`", f"{fit.scale:.2f} n^{fit.exponent:.3f}", f"{fit.spread:.2f}", *counts
-    assert " | ".join(map(str, cells)) in (ROOT / "docs/maintain/calibration.md").read_text("utf-8")
+    assert " | ".join(map(str, cells)) in (ROOT / "docs/performance.md").read_text("utf-8")
 
 
 def test_the_time_follows_the_formula(monkeypatch):
@@ -167,7 +167,7 @@ def test_a_sparse_rung_is_a_recipe_with_its_outer_optimizer():
 
 
 def test_the_manual_shows_the_costs_of_each_rung():
-    page = (ROOT / "docs/maintain/calibration.md").read_text("utf-8")
+    page = (ROOT / "docs/performance.md").read_text("utf-8")
     for name, rung in (ladder.COMPRESSED | ladder.FIXED).items():
         costs = [float(row["steps"]) for row in rung.runs()]
         summary = min(costs), median(costs), max(costs)

@@ -3,7 +3,11 @@
     python -m tests.mpiddl_extras.logs.error_rates FOLDER SEED...
 
 trains the runs of `training_runs` with each seed, unless FOLDER has their logs, and prints the
-table in docs/maintain/calibration.md, then the verdicts on each kind of run.
+error rates, then the verdicts on each kind of run.
+
+There are 11 kinds of correct and 20 kinds of broken run of a convex model, an MLP and a small
+transformer: 1,000 steps on four simulated workers, with one seed on each side and no constants.
+docs/performance.md has the results for seeds 100 to 102, which were not used to develop the rules.
 """
 
 from __future__ import annotations

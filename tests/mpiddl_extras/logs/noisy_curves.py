@@ -2,7 +2,10 @@
 
     python -m tests.mpiddl_extras.logs.noisy_curves FIRST_SEED COUNT
 
-prints the table in docs/maintain/calibration.md.
+counts the curves in which `theory check` finds a rise at the end, when they are healthy and when
+their last points are back at the initial loss. They have five shapes, 30 to 3,000 points, and noise
+of 1 to 30 % of the loss (three times as much if it is log-normal). docs/performance.md has the
+results for 1,000 seeds from 10,000, which were not used to develop the rule.
 """
 
 import sys

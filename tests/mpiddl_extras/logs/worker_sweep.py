@@ -2,6 +2,9 @@
 
 For each n, synchronous SGD on the digits runs with the best step size of a grid until the full loss
 reaches a target. The steps are fitted by S (1 + N / n). The estimates of N come from single logs.
+
+A row has 40 logs with the default probes: ten seeds of 2, 4, 8 and 16 workers. The intervals'
+factor of 2 was chosen on other seeds, and without the third problem.
 """
 
 from __future__ import annotations

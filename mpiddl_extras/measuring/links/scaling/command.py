@@ -1,4 +1,23 @@
-"""Run the experiment row by row. Rank 0 prints and saves each row as it finishes."""
+"""Run the experiment row by row. Rank 0 prints and saves each row as it finishes.
+
+The result is scaling.json in a new folder under out/, unless --json names a file. With Matplotlib,
+a figure whose name ends in -speed-up.png is saved beside it. The file describes the machine, and
+has these keys:
+
+finished, quick             whether all rows are there, and whether --quick was given
+scale, stretch              the share of the real models' entries, and the factor on their times
+link_bits_per_second        the measured speed of the slowest link
+stands_for_bits_per_second  the speed that it stands for
+scaling                     a record for each cell, with the keys below
+
+model, method, workers, hosts  the cell; `hosts` counts only those of the workers
+group, server_hosts            the workers that push as one, and the servers' own hosts; 1 and 0 if
+                               they are missing
+efficiency                     the share of linear speed-up, where 1 is linear
+steps                          the seconds of each timed step on the last worker, with the stretch
+is_correct                     whether the final model is right
+survey                         the survey's efficiencies, by the name of its network
+"""
 
 from __future__ import annotations
 

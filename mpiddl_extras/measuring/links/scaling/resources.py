@@ -2,6 +2,8 @@
 
 Emulated hosts and containers each report the whole machine as their own. So the share of a core is
 timed rather than counted, and memory is divided among all ranks that run on one kernel.
+
+A Slurm job's memory limit counts only where Slurm enforces it with a cgroup.
 """
 
 from __future__ import annotations
