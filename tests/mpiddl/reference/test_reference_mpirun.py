@@ -241,8 +241,8 @@ def test_a_copy_runs_without_the_package(tmp_path):
 
 @pytest.mark.slow
 def test_the_command_of_the_course_ends_a_job_in_which_one_rank_fails(tmp_path):
-    page = (ROOT / "docs/course/algorithms.md").read_text("utf-8")
-    (words,) = (words for words in commands(page) if "mpi4py" in words)
+    page = (ROOT / "docs/course/7-allreduce.md").read_text("utf-8")
+    (words,) = (words for words in commands(page) if words[-2:] == ["mpi4py", "mine.py"])
     source = (FOLDER / "ring_allreduce.py").read_text("utf-8")
     copy = tmp_path / words[-1]
     copy.write_text(source.replace("    train(", "    1 / comm.rank\n    train("), "utf-8")
