@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 import re
+import subprocess
+import sys
 from contextlib import suppress
 from dataclasses import dataclass, fields, replace
 
@@ -19,7 +21,8 @@ from mpiddl.registry import ComponentSpec, Registry
 from mpiddl.schedule import schedules
 from mpiddl.synchronization import synchronizations
 from mpiddl.variant import Variant
-from mpiddl.variant.spelling import normalized_parts
+from mpiddl.variant.spelling import OPTIMIZER, REGISTRIES, normalized_parts
+from tests.launcher import HANG
 
 parse = Variant.parse
 
@@ -184,3 +187,27 @@ def test_a_missing_graph_gets_the_graphs_and_a_spelling_that_parses(typed):
 def test_a_surplus_value_gets_a_remedy(text):
     with pytest.raises(ConfigurationError, match="name the options .* decimals with a point"):
         Variant.parse(text)
+
+
+PLUGINS_WITH_BUILT_IN_NAMES = """
+import sys
+from mpiddl.optim import optimizers
+from mpiddl.variant.spelling import part_position
+
+for name in sys.argv[1:]:
+    optimizers.register(name)(lambda: None)
+    print(part_position(name))
+"""
+
+
+@pytest.mark.slow
+def test_a_users_optimizer_does_not_take_the_place_of_a_built_in_part_that_is_not_yet_imported():
+    positions = {
+        name: position
+        for position, registry in enumerate(REGISTRIES[:OPTIMIZER])
+        for name in registry
+        if registry[name].__module__.startswith(registry.package) and name not in optimizers
+    }
+    command = [sys.executable, "-c", PLUGINS_WITH_BUILT_IN_NAMES, *positions]
+    printed = subprocess.check_output(command, text=True, timeout=HANG).split()
+    assert dict(zip(positions, map(int, printed), strict=True)) == positions
