@@ -25,7 +25,30 @@ SMALL = (
 )
 FREE = "ssp:1 / allreduce / ef+topk:free / whole"
 TUNED = ("--full", "--claims", "none")  # planning the claims takes seconds on every rank
-MOST_MB = MARGIN * (RANK_BYTES + CHECKER_BYTES) / 1e6  # of a rank that checks rows
+MOST_MB = 100  # peak memory of a rank that checks no rows
+MOST_CHECKER_MB = MARGIN * (RANK_BYTES + CHECKER_BYTES) / 1e6
+# The bench as on two cores, where two ranks check rows. Each rank saves its peak, and its role.
+MEASURED_BENCH = """
+import json, pathlib, sys
+from mpi4py import MPI
+import mpiddl.comm.mpi
+from mpiddl.bench import main
+from bench.curves.command import _TrainedRow
+from bench.harness.header import peak_memory_mb
+from bench.harness.pool import RankPool
+
+mpiddl.comm.mpi.ranks_per_core = lambda machine: machine.size / 2
+checked = []
+def attempt(self, item, attempt=RankPool._attempt):
+    checked.append(isinstance(item, _TrainedRow))
+    return attempt(self, item)
+RankPool._attempt = attempt
+
+code = main(sys.argv[1:])
+peak = {"rank": MPI.COMM_WORLD.rank, "checks_rows": any(checked), "mb": peak_memory_mb()}
+pathlib.Path(sys.argv[-1], f"peak-{peak['rank']}.json").write_text(json.dumps(peak))
+sys.exit(code)
+"""
 
 
 USAGE = [
@@ -82,7 +105,7 @@ def test_the_cells_command_prints_every_winner_that_it_writes(tmp_path):
 
 
 def write_small(folder: Path) -> Path:
-    job = launch(4, [*BENCH, *SMALL, "--out", str(folder)], 180)
+    job = launch(4, ["-c", MEASURED_BENCH, *SMALL, "--out", str(folder)], 180)
     assert job.code == 0, job.all
     assert str(folder) in job.out.splitlines()[-1], job.all
     assert "\x1b" not in job.out, job.all
@@ -117,8 +140,15 @@ def test_claims_hold_and_the_machine_is_recorded(folder):
     assert {verdict["outcome"] for verdict in verdicts} == {"HOLDS"}
     machine = load(folder, "machine")
     assert machine["ranks"] == 4
-    assert machine["peak_mb"]["others"] < MOST_MB
+    assert machine["peak_mb"]["others"] < MOST_CHECKER_MB
     assert all(row["identical"] for row in load(folder, "table"))
+
+
+def test_only_ranks_that_check_rows_need_much_memory(folder):
+    peaks = [load(folder, f"peak-{rank}") for rank in (1, 2, 3)]
+    assert {peak["checks_rows"] for peak in peaks} == {False, True}
+    for peak in peaks:
+        assert peak["checks_rows"] or peak["mb"] < MOST_MB, peaks
 
 
 def test_a_seed_gives_the_same_curves_except_for_wall_time(folder, tmp_path):
