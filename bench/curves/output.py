@@ -50,8 +50,12 @@ class Output(QuestionOutput[RowVerdict]):
 
     def summary(self) -> None:
         """Print the notices about step sizes, and what the rows come to."""
-        for _, rows in groupby(self.rows, key=lambda row: row.table):
-            if notice := small_step_notice(list(rows)):
+        for table, group in groupby(self.rows, key=lambda row: row.table):
+            rows = list(group)
+            if notice := small_step_notice(rows):
                 self.printer.text(notice)
+            if names := ", ".join(row.name for row in rows if row.is_tuned_to_edge):
+                notice = "a better step size may lie beyond the edge of the grid for"
+                self.printer.paragraph(f"On {table.name}, {notice} {names}.")
         if self.rows:
             self._lines.summary(self.rows)

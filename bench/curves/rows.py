@@ -61,6 +61,13 @@ class CheckedRow:
             return f"at step size {self.study.step_size:g}"
         return f"with {optimizer}"
 
+    @property
+    def is_tuned_to_edge(self) -> bool:
+        """Whether the row chose the smallest or the largest step size of a grid."""
+        grid = self.plan.grid
+        is_tuned = self.plan.step_size is None and len(grid) > 1
+        return is_tuned and self.study.step_size in (min(grid), max(grid))
+
     @cached_property
     def checks(self) -> dict[str, Check]:
         """All checks by name."""

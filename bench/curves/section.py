@@ -70,13 +70,13 @@ def _describe_problem(results: ResultFolder, name: str, rows: Sequence[RowRecord
 
 
 def _describe_step_sizes(results: ResultFolder, name: str, rows: Sequence[RowRecord]) -> str:
-    """The default run tunes step sizes only for the details, unless it was given --grid."""
+    """The default run tunes step sizes only for the details, unless given --grid or --full."""
     grid = ", ".join(map(format_plain, results.settings(name).grid))
     is_default_run = any(row.tuned_step_size is not None for row in rows)
     used = {row.step_size for row in rows if row.step_size is not None}
     if not used:
         return ""
-    if not is_default_run or results.machine.run.grid:
+    if not is_default_run or results.machine.run.grid or results.machine.run.full:
         return grid and f"step sizes tuned among {grid}"
     text = f"curves at step size {', '.join(map(format_plain, sorted(used)))}"
     return f'{text}; "tuned" in the details is for the best of {grid}' if grid else text

@@ -24,7 +24,13 @@ class RequestedClaims:
         validate_jobs(self.jobs)
 
     def verdicts(self, outcomes: Outcomes) -> list[Verdict]:
-        """Judge the claims, given the outcomes of all jobs of the run; rank 0."""
+        """Judge the claims, given the outcomes of all jobs of the run; rank 0.
+
+        If one of their MPI runs differs from its simulation, the claim on that is judged as well.
+        """
         if not self.names:
             return []
-        return [*self._experiments.verdicts(self.names, outcomes, self._budget)]
+        names = self.names
+        if any(outcomes[job.key].identical is False for job in self.jobs):
+            names = tuple(dict.fromkeys([*names, "bitwise_identical"]))
+        return [*self._experiments.verdicts(names, outcomes, self._budget)]

@@ -47,6 +47,7 @@ class RunOutput:
             "grid": options.grid,
             "only": options.only,
             "has_given_variants": bool(options.variant_specs),
+            "full": options.full,
         }
         lists = [name for question in all_questions().values() for name in question.files]
         folder = ResultWriter(options.out, machine, network, lists, **run) if options.out else None

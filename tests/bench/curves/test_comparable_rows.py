@@ -11,7 +11,6 @@ from rich.console import Console
 
 from bench.curves.command import _waves
 from bench.curves.judging import RowJudge
-from bench.curves.terminal import RowPrinter
 from bench.harness.runner import simulate_job
 from bench.harness.variants import DEFAULT_PROBLEMS, full_specs, parse_spec
 from bench.perfmodel.cluster import NETWORKS
@@ -51,7 +50,7 @@ def bench(folder, *names, grid=None, target=None):
         study = run_study(table, plan)
         job = table.job(plan.spec, study.step_size)
         output.add(judge.judge(table, plan, study, simulate_job(job)))
-    RowPrinter(results.printer).winners(output.rows)
+    output.summary()
     return console.file.getvalue(), json.loads((folder / "table.json").read_text("utf-8"))
 
 
@@ -118,3 +117,13 @@ def test_equal_curves_tie(tmp_path, monkeypatch):
 def test_a_target_that_the_start_meets_has_no_winner(tmp_path):
     assert "reaches the target first" in bench(tmp_path, "bsp", "local-4", target=0.2)[0]
     assert "reaches the target first" not in bench(tmp_path, "bsp", "local-4", target=9.0)[0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("grid", "is_at_edge"), [((1e-3, 0.3), True), ((1e-3, 0.3, 1e3), False), ((0.3,), False)]
+)
+def test_a_step_size_at_the_edge_of_the_grid_gets_a_notice(tmp_path, grid, is_at_edge):
+    text, (row,) = bench(tmp_path, "bsp", grid=grid)
+    assert row["step_size"] == 0.3
+    assert ("edge of the grid" in " ".join(text.split())) is is_at_edge

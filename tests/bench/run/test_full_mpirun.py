@@ -85,3 +85,32 @@ def test_a_bug_that_the_reference_shares_fails_its_row_and_the_run(runs):
         assert not failed(bsp) | failed(correct)
         assert "compressor" in failed(faulty)
         assert "reference" not in failed(faulty)
+
+
+def test_the_report_says_that_the_rows_are_tuned(runs):
+    for _, folder in runs:
+        assert "step sizes tuned among 0.3, 1, 3" in (folder / "report.html").read_text("utf-8")
+
+
+# Only the claim's runs end with another model in the simulator than under MPI.
+DIFFERING_CLAIM = """
+import dataclasses, sys
+from mpiddl.bench import main
+from bench.harness import runner
+
+def simulate_job(job, simulate_job=runner.simulate_job):
+    execution = simulate_job(job)
+    if job.key[0] != "linear_speedup":
+        return execution
+    return dataclasses.replace(execution, digests=("other",) * job.ranks)
+runner.simulate_job = simulate_job
+sys.exit(main(sys.argv[1:]))
+"""
+
+
+def test_a_claims_run_that_differs_from_its_simulation_fails_the_run(tmp_path):
+    few = "--quick", "--problem", "iso", "--variant", "bsp", "--claims", "linear_speedup"
+    job = launch(2, ["-c", DIFFERING_CLAIM, "--full", *few, "--out", str(tmp_path)])
+    verdicts = {verdict["name"]: verdict["outcome"] for verdict in load(tmp_path, "verdicts")}
+    assert job.code == 1, job.all
+    assert verdicts == {"linear_speedup": "HOLDS", "bitwise_identical": "FAILS"}
