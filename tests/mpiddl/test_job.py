@@ -40,6 +40,11 @@ def test_invalid_number_is_named_in_the_error(changed, message):
         replace(JOB, **changed).check(2)
 
 
+def test_a_run_needs_its_rounds():
+    with pytest.raises(ConfigurationError, match="rounds="):
+        Run(JOB.variant, JOB.problem)
+
+
 def signature(spectrum):
     return replace(JOB, problem=problem("spec", 2, spectrum=spectrum)).signature
 

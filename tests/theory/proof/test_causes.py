@@ -79,6 +79,12 @@ def test_a_multiplier_divides_by_zero_at_no_step(divisor, can_vanish):
     assert any(division_failures(proof)) == can_vanish
 
 
+def test_the_last_step_replaces_t_in_a_divisor():
+    proof = Proof(Domain([T >= 2]))
+    quotient = proof.substitute(proof.define(Q, h), proof.define(P, t * h), sq(h))
+    assert rules.at_last_step(proof, quotient).form[P] == 1 / (T - 1) ** 2
+
+
 def root_less_itself(value):
     return sp.sqrt(sp.expand(value**2, power_exp=False)) - value
 

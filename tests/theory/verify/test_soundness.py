@@ -5,12 +5,11 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 import sympy as sp
 
-import theory
+from tests.source_files import sources
 from theory.catalogue import THEOREMS
 from theory.catalogue.shared import bounds, lemmas
 from theory.catalogue.shared.lemmas import F_NEXT, NOISE, F, sq
@@ -276,11 +275,10 @@ def test_new_axiom_needs_a_side_condition(monkeypatch):
 
 
 def test_only_the_kernel_touches_its_private_state():
-    files = Path(theory.__file__).parent.rglob("*.py")
     touching = {
-        x.stem
-        for x in files
-        if re.search(r"(?<!self)\._(facts|abbreviate)\b", x.read_text("utf-8"))
+        path.stem
+        for path, text in sources().items()
+        if re.search(r"(?<!self)\._(facts|abbreviate)\b", text)
     }
     writers = {"derivation", "rules", "lyapunov", "gains", "roots"}
     readers = {"basis", "boundary", "check", "declarations", "divisions", "notation", "soundness"}
