@@ -3,7 +3,8 @@
 A copy that equals the weights, such as a master copy, can be set to them after an exchange. One
 that runs ahead of them, as in schedule-free optimizers, cannot. One that stays behind them, such as
 a moving average or the initial point, does no harm.
-Copies are sought in the first steps, in a sample of one parameter of each group.
+Copies are sought in `optimizer.state` in the first 32 steps, in a sample of one parameter of each
+group. One from which the optimizer computes the weights without changing it is not found.
 The optimizers of torch.optim keep none, and are not searched.
 """
 

@@ -43,7 +43,8 @@ the floors add up.
 The limit is exact. The others keep the lowest power of lr, for sigma, zeta, c and x_star
 separately. A 0 holds at every stable step size. A weight decay that is no multiple of lr gets exact
 formulas, and `is_exact` is true. A rule has *no bias* if, at its own options and graph, the offset
-is 0 and the floor has only sigma.
+is 0 and the floor has only sigma. Its floor *falls as 1 / n* if the model's variance does so on
+many workers. If the rule needs a number for n, that is extrapolated from n, 2 n and 4 n workers.
 
 On a graph, a formula is for one gap, and a step must be stable for every gap. For the consensus
 error, average its sigma term over the n - 1 nonzero gaps, and weight its zeta term by the share of
