@@ -218,13 +218,20 @@ def test_a_round_keeps_its_rate_and_gets_the_clipped_gradients():
     assert np.allclose(seen, [(lr, 0.01) for lr in (1, 1, 0.25, 0.25)])
 
 
-@pytest.mark.parametrize("module", ["rule_optimizer", "rule_optimizer.optimizer"])
+@pytest.mark.parametrize(
+    "module",
+    [
+        "mpiddl.pytorch.rule_optimizer",
+        "mpiddl.pytorch.rule_optimizer.optimizer",
+        "mpiddl_extras.pytorch.rule_optimizer.optimizer",
+    ],
+)
 def test_a_model_that_a_release_pickled_in_training_loads(module):
     model = network()
     with RuleOptimizer(model, "sgd", LR):
         pickled = pickle.dumps(model, protocol=2)  # that of torch.save, which has names as lines
     (path,) = re.findall(rb"mpiddl[\w.]*\n\w+", pickled)
-    stored = pickled.replace(path, f"mpiddl.pytorch.{module}\n_before_forward".encode())
+    stored = pickled.replace(path, f"{module}\n_before_forward".encode())
 
     inputs = batch(0, 0)[0]
     assert torch.equal(pickle.loads(stored)(inputs), model(inputs))
