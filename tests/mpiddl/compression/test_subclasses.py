@@ -36,8 +36,6 @@ def subclass(base, method, factor):
 @pytest.mark.parametrize("text", BUILT_IN)
 def test_an_override_that_gives_zeros_stops_training(text, method, feedback, cell, monkeypatch):
     name, colon, options = text.partition(":")
-    if (name, method) == ("identity", "decode") and "allreduce" in cell:
-        pytest.skip("an all-reduce sums these payloads as they are, and decodes none")
     base, objective = compressors[name], problem("iso", 3, 0)
 
     def distance_moved(factor):
