@@ -1,5 +1,6 @@
 """What a run replaces in its folder, and which folders it therefore refuses."""
 
+from collections.abc import Collection
 from pathlib import Path
 
 from bench.output.files import check_folder
@@ -12,7 +13,7 @@ from bench.output.ownership import (
     require_own,
 )
 from bench.run.options import RunOptions
-from bench.run.questions import all_questions
+from bench.run.questions import DEFAULT, all_questions
 from mpiddl.errors import ConfigurationError
 
 RESULT_FILES = {  # that every run replaces or removes, besides those of the questions
@@ -26,6 +27,15 @@ RESULT_FILES = {  # that every run replaces or removes, besides those of the que
 REPORTED_FILES = {"cells.json": CELL_FILES["cells.json"], "variant_rates.json": VARIANT_RATES}
 
 
+def kept_questions(folder: Path, asked: Collection[str]) -> set[str]:
+    """Return the questions whose earlier results stay in the folder, as other commands' do.
+
+    These are the questions beyond the default run, so that it can be repeated in any folder.
+    """
+    others = {name: one for name, one in all_questions().items() if name not in {*DEFAULT, *asked}}
+    return {name for name, one in others.items() if has_content(folder / next(iter(one.files)))}
+
+
 def check_run_folder(folder: Path, options: RunOptions) -> None:
     """Raise ConfigurationError if this run would remove anything that it does not make anew."""
     questions = all_questions()
@@ -35,7 +45,7 @@ def check_run_folder(folder: Path, options: RunOptions) -> None:
     if (replays := folder / "replays").is_file() and not replays.is_symlink():
         raise ConfigurationError(f"{replays} is a file: move it, or choose another folder")
 
-    parts = set(options.run_parts)
+    parts = {*options.run_parts, *kept_questions(folder, options.run_parts)}
     if options.claim_names:
         parts.add("claims")
     main_files = {name: next(iter(one.files)) for name, one in questions.items()}

@@ -22,6 +22,7 @@ from bench.report import NAME
 from bench.report.folder import ResultWriter
 from bench.report.pictures import Renderer
 from bench.run.questions import COUNTED_IN_TERMINAL, all_questions, open_output
+from bench.run.replacing import kept_questions
 from bench.run.report import refresh_report, write_report
 from bench.run.verdict_table import verdicts_table
 
@@ -49,8 +50,12 @@ class RunOutput:
             "has_given_variants": bool(options.variant_specs),
             "full": options.full,
         }
-        lists = [name for question in all_questions().values() for name in question.files]
-        folder = ResultWriter(options.out, machine, network, lists, **run) if options.out else None
+        folder = None
+        if options.out:
+            kept = kept_questions(options.out, options.run_parts)
+            emptied = [one for name, one in all_questions().items() if name not in kept]
+            lists = [name for question in emptied for name in question.files]
+            folder = ResultWriter(options.out, machine, network, lists, **run)
         self.destination = Destination(options, network, self.printer, self.progress, folder)
         self._outputs: dict[str, QuestionOutput[Any]] = {}  # of the questions so far
 

@@ -154,6 +154,20 @@ def test_a_run_refuses_to_remove_other_parts(options, tmp_path):
 
 
 @pytest.mark.slow
+def test_a_run_keeps_the_bounds_that_it_does_not_measure(tmp_path):
+    bounds = (unpack("0.19.0/results", tmp_path) / "bounds.json").read_text("utf-8")
+    assert json.loads(bounds)
+    folder = tmp_path / "new"
+    folder.mkdir()
+    (folder / "bounds.json").write_text(bounds, "utf-8")
+
+    (job,) = launch_commands(1, [[*SMALL_RUN.split(), "--out", str(folder)]])
+    assert job.code == 0, job.all
+    assert (folder / "bounds.json").read_text("utf-8") == bounds
+    assert 'id="bounds' in (folder / "report.html").read_text("utf-8")
+
+
+@pytest.mark.slow
 def test_a_run_without_claims_refuses_to_remove_them(tmp_path):
     with pytest.raises(ConfigurationError, match="has results of claims"):
         accepts("run", unpack("0.1.0/results", tmp_path))
