@@ -20,7 +20,7 @@ def test_no_gpu_gives_one_line_and_exit_code_2():
 MODULES = """
 import numpy as np, torch
 from mpiddl.comm.mpi import MPICommunicator
-from mpiddl.pytorch import flat
+from mpiddl_extras.pytorch import flat
 from tests.fake_device import FakeArray, FakeDevice
 from tests.gpu.two_ranks import MODULE_VARIANTS, train_module
 
