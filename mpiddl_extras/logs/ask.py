@@ -113,6 +113,10 @@ def ask(theorem: str, epsilon: float | None = None, **constants: float) -> Answe
     The step size is tuned unless the theorem's `gam` or a variant's `lr` is given. With `T`, the
     bound is evaluated there.
 
+    >>> from theory.questions.ask import ask
+    >>> ask("bsp-convex", 0.01, L=1, R2=1, sigma2=1, n=8).iterations
+    1250
+
     Raises
     ------
     InputError

@@ -152,9 +152,6 @@ WRITE_DIRECTLY = {  # and why they may
     "bench/schedules/measuring.py": "a temporary file of layer times",
     "mpiddl_extras/measuring/peers/memory.py": "/proc",
     "mpiddl_extras/measuring/peers/peaks_script.py": "/proc, and a temporary folder",
-    "tests/mutants/launch.py": "a temporary folder",
-    "tests/mutants/mutant.py": "a new copy of the source",
-    "tests/mutants/worker.py": "a temporary folder",
 }
 TAKE_A_FILE = re.compile(r".*\.(savefig|tofile|to_csv)|(np|numpy)\.save\w*|torch\.save")
 

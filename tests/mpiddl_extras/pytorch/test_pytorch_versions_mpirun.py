@@ -55,7 +55,7 @@ def test_the_extra_and_the_manual_give_the_tested_range():
         assert (version in admitted) == versions.is_tested(version), version
 
     manual = "".join(page.read_text("utf-8") for page in (ROOT / "docs").rglob("*.md"))
-    assert versions.VERSION_REMEDY in manual
+    assert f"{versions.OLDEST_TESTED} to {versions.NEWEST_TESTED}" in manual
     upper_bounds = {str(part) for part in admitted if part.operator == "<"}
     assert set(re.findall(r'pip install "?torch([^" ]*)', manual)) == upper_bounds
 
