@@ -104,7 +104,7 @@ def test_the_counts_of_methods_and_theorems_are_true():
 
 
 def test_the_taste_prints_the_rows_that_are_shown(tmp_path: Path):
-    printed = run("--problem", "--out", str(tmp_path), page=guide("bench"))
+    printed = run("--variant local-16", "--out", str(tmp_path), page=guide("bench"))
     assert not missing(block("text", "HOLDS: theory", guide("bench")), printed)
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import mmap
 import subprocess
 import sys
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
 from types import SimpleNamespace
 
 import numpy as np
@@ -12,6 +14,7 @@ import pytest
 
 pytest.importorskip("torch")
 
+from mpiddl.system import malloc
 from mpiddl_extras.measuring.peers import command, language_model, memory, slow_link, time_to_target
 from mpiddl_extras.measuring.speed.measure import summarize
 
@@ -119,6 +122,24 @@ def in_shared_memory(nbytes):
     return pages
 
 
+@pytest.fixture(scope="module")
+def in_a_new_process():
+    """Call a function where no earlier test has fragmented the heap, whose pages count too."""
+    with ProcessPoolExecutor(1, get_context("spawn"), malloc.retain_freed_memory) as pool:
+        yield lambda function, *arguments: pool.submit(function, *arguments).result()
+
+
+def growth_with_a_leak(meter, allocate, leak):
+    def work(steps, callback):
+        held = [allocate(500 * 81_920)]
+        for step in range(steps):
+            if leak:
+                held.append(allocate(leak))
+            callback(step)
+
+    return memory._growth(ONE_RANK, work, 100, meter)
+
+
 @pytest.mark.slow
 @needs_glibc
 @pytest.mark.parametrize(
@@ -130,21 +151,17 @@ def in_shared_memory(nbytes):
     ],
 )
 @pytest.mark.parametrize("leak", [0, 81_920])
-def test_a_leak_exceeds_the_limit_on_growth(meter, allocate, leak):
-    def work(steps, callback):
-        held = [allocate(500 * 81_920)]
-        for step in range(steps):
-            if leak:
-                held.append(allocate(leak))
-            callback(step)
-
-    growth = memory._growth(ONE_RANK, work, 100, meter)
+def test_a_leak_exceeds_the_limit_on_growth(meter, allocate, leak, in_a_new_process):
+    growth = in_a_new_process(growth_with_a_leak, meter, allocate, leak)
     assert growth == pytest.approx(600 / 510 if leak else 1, abs=0.02)
     assert (growth > memory.MAX_GROWTH) == bool(leak)
 
 
-@needs_glibc
-def test_gaps_in_the_heap_are_not_growth():
+def resident_with_gaps():
+    return memory._proc_status_bytes("VmRSS")
+
+
+def growth_with_gaps(meter):
     def work(steps, callback):
         held = [in_heap(20_000_000)]
         for step in range(steps):
@@ -154,12 +171,15 @@ def test_gaps_in_the_heap_are_not_growth():
                 del temporaries
             callback(step)
 
-    def resident_with_gaps():
-        return memory._proc_status_bytes("VmRSS")
-
-    assert memory._growth(ONE_RANK, work, 20, memory._resident_without_gaps) <= memory.MAX_GROWTH
     memory.release_free_memory()
-    assert memory._growth(ONE_RANK, work, 20, resident_with_gaps) > 1.5
+    return memory._growth(ONE_RANK, work, 20, meter)
+
+
+@pytest.mark.slow
+@needs_glibc
+def test_gaps_in_the_heap_are_not_growth(in_a_new_process):
+    assert in_a_new_process(growth_with_gaps, memory._resident_without_gaps) <= memory.MAX_GROWTH
+    assert in_a_new_process(growth_with_gaps, resident_with_gaps) > 1.5
 
 
 PEAK_WITH_GAPS = """
