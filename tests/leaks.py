@@ -14,14 +14,16 @@ from tests.sampling import sweep
 
 REPETITIONS = sweep(quick=2, full=25)  # in each of two intervals
 WARM_UP = 2  # calls that fill caches
-FREE_HANDLES = 100  # more than the calls use at a time
+# More than the process has ever used at a time, since MPI hands out its freed handles first.
+FREE_COMMUNICATORS = 100
+FREE_REQUESTS = 20_000
 # The standard library's JSON encoder and `ast.literal_eval` leave small cycles of their own.
 COUNTED_PACKAGES = "mpiddl", "mpiddl_extras", "mpi4py", "torch"
 
 
-def _highest_handle(create, free):
+def _highest_handle(create, free, count):
     """Return a number that rises with each handle that stays in use; MPI reuses the others."""
-    handles = [create() for _ in range(FREE_HANDLES)]
+    handles = [create() for _ in range(count)]
     highest = max(handle.py2f() for handle in handles)
     for handle in reversed(handles):
         free(handle)
@@ -40,11 +42,11 @@ def _holdings():
     held["threads"] = threading.active_count()
 
     # A window has a communicator of its own.
-    held["communicators"] = _highest_handle(MPI.COMM_SELF.Dup, MPI.Comm.Free)
+    held["communicators"] = _highest_handle(MPI.COMM_SELF.Dup, MPI.Comm.Free, FREE_COMMUNICATORS)
 
     # Open MPI numbers a request only when asked to, so a leaked one shows under MPICH alone.
     new_request = partial(MPI.COMM_SELF.Recv_init, bytearray())
-    held["requests"] = _highest_handle(new_request, MPI.Request.Free)
+    held["requests"] = _highest_handle(new_request, MPI.Request.Free, FREE_REQUESTS)
     return held
 
 
