@@ -506,7 +506,8 @@ def _may_have_decimal_commas(lines: Sequence[TextLine]) -> bool:
     rows = [re.sub(r'"[^"]*"', "_", line.text).split() for line in lines]
     is_even = all(len(row) == len(rows[0]) > 1 for row in rows)
     with_comma = [word for word in chain(*rows) if "," in word]
-    return is_even and bool(with_comma) and all(_is_number_with(x, ",") for x in with_comma)
+    are_decimals = all(_is_number_with(x, ",") and x == x.strip(",") for x in with_comma)
+    return is_even and bool(with_comma) and are_decimals
 
 
 def _commented_rows(comments: Sequence[TextLine], separator: str, width: int) -> Iterator[_Record]:

@@ -83,3 +83,10 @@ def test_rows_that_spaces_and_commas_both_split_need_a_header(top, first):
 def test_a_title_with_a_comma_is_no_header_between_spaces():
     with pytest.raises(ConfigurationError, match="surplus"):
         parsed("Patients, May\n" + "b,fc 1,5\n" * 3)
+
+
+@pytest.mark.parametrize("header", [[], ["from", "to"]])
+@pytest.mark.parametrize("separator", [", ", " ,", " , "])
+def test_a_comma_beside_a_space_parts_whole_numbers(separator, header):
+    rows = [["1", "2"], ["2", "0"], ["0", "1"]]
+    assert parsed("\n".join(map(separator.join, [header, *rows]))) == (header, rows)
