@@ -12,10 +12,11 @@ from theory.common.positivity import Domain
 from theory.proof import rules
 from theory.proof.derivation import Proof, ProofError
 from theory.proof.facts import at_most
-from theory.proof.forms import ONE, Form, Scalar, Vector
+from theory.proof.forms import ONE, Form, Norm, Scalar, Vector
 from theory.proof.lyapunov import certificate, define_lyapunov
 from theory.proof.setting import SymbolDef
-from theory.symbols import H, L, R, T, gam, k, n, sigma2, t, workers
+from theory.statement import positive
+from theory.symbols import H, L, R, T, gam, k, n, sigma2, t, tau, workers
 from theory.verify.check import check
 from theory.verify.divisions import division_failures
 
@@ -48,6 +49,18 @@ def test_a_name_hides_no_step():
     assert sp.expand(rules.unroll_weighted(proof, step, P, Q, ZERO, UNIT) - T * (T - 1) / 2) == 0
 
 
+def test_a_bound_in_k_keeps_its_sign():
+    proof = Proof(Domain([gam * L < 1]))
+    bound = rules.geometric_series(gam * L, k)  # the domain cannot prove its sign
+    claim = proof.use_bound(sq(h), proof.isolate(proof.known_value(sq(h), bound), sq(h)), "so")
+    assert proof.sqrt(proof.relax(claim, ONE, sp.Integer(4))).form[Norm(sq(h).left)] == -1
+    assert not any(division_failures(proof))
+
+    product = proof.known_value(lemmas.cross_term(h, NOISE), bound)
+    with pytest.raises(ProofError, match="not proved to be larger"):
+        proof.relax(product, ONE, sp.Integer(4))
+
+
 @pytest.mark.parametrize(
     ("coefficient", "factor", "is_larger"),
     [
@@ -76,6 +89,26 @@ def test_a_multiplier_divides_by_zero_at_no_step(divisor, can_vanish):
     proof = Proof(Domain())
     product = proof.substitute(proof.known_value(P, ZERO), proof.define(P, divisor * h), P)
     proof.substitute(proof.define(Q, h), product, sq(h))
+    assert any(division_failures(proof)) == can_vanish
+
+
+OWN = sp.Symbol("own", positive=True)
+
+
+@pytest.mark.parametrize(
+    ("conditions", "divisor", "can_vanish"),
+    [
+        ([tau <= n], tau, True),
+        ([tau <= n, tau >= 1], tau, False),
+        ([tau <= n, *positive(tau)], tau, False),
+        ([sigma2 <= OWN], sigma2, True),
+        ([sigma2 <= OWN], OWN, False),
+        ([sigma2 >= OWN], OWN, False),
+    ],
+)
+def test_a_comparison_of_two_constants_leaves_which_can_be_zero(conditions, divisor, can_vanish):
+    proof = Proof(Domain(conditions))
+    proof.substitute(proof.define(Q, h), proof.define(P, divisor * h), sq(h))
     assert any(division_failures(proof)) == can_vanish
 
 
