@@ -39,9 +39,8 @@ def answer(exponents: Sequence[ExponentRecord]) -> str:
     better = [record for record in exponents if record.faster_than_theorem]
     if own := {(record.method, record.losses) for record in better if record.variable != "n"}:
         sentences.append(f"It beats the proved order in {len(own)} of them.")
-    if with_workers := {record.method for record in better if record.variable == "n"}:
-        methods = count(len(with_workers), "method")
-        sentences.append(f"Added workers help more than proved for {methods}.")
+    if methods := dict.fromkeys(record.method for record in better if record.variable == "n"):
+        sentences.append(f"Added workers help more than proved for: {'; '.join(methods)}.")
     return " ".join(sentences)
 
 

@@ -218,7 +218,7 @@ def test_x_has_only_what_is_proved_and_the_answer_only_what_is_measured():
 
     row.append(replace(added, variable="n", predicted=-1 / 3, faster_than_theorem=True))
     assert rates.x_formula(row) == "1/(δp²)"
-    assert re.match(r"Yes\. .* more than proved", question("rates").answer(row))
+    assert re.match(rf"Yes\. .* more than proved.*{added.method}", question("rates").answer(row))
 
     row.append(replace(EXPONENT, variable="Rw", verdict=rates.UNMEASURED))
     assert question("rates").answer(row).startswith("Yes, as far as measured")
