@@ -37,6 +37,7 @@ FORMER_HEADER = HEADER.replace(b",undelivered", b"")  # such a log continues wit
 # A further column, which is 1, if a row's probes are of one model at different moments. Their
 # consensus2 then includes how far that model has moved, and is no sign of workers that drift.
 SHARED_MODEL = "shared_model"
+EFFECTIVE_WORKERS = "effective_workers"  # a further column with n, if the weights are unequal
 
 
 class WorkerRecord(NamedTuple):
@@ -86,7 +87,8 @@ class LogFile:
 
         with self.path.open("rb") as file:
             header = file.readline(2 * len(HEADER))
-            usual_columns = header.rstrip().removesuffix(f",{SHARED_MODEL}".encode())
+            usual_columns = header.rstrip().removesuffix(f",{EFFECTIVE_WORKERS}".encode())
+            usual_columns = usual_columns.removesuffix(f",{SHARED_MODEL}".encode())
             if header and usual_columns not in (HEADER.rstrip(), FORMER_HEADER.rstrip()):
                 raise ValueError("it exists and is not a training log")
             self._columns = (header or HEADER).decode().rstrip().split(",")
@@ -115,6 +117,7 @@ class LogFile:
             "loss": total / count if count else None,
             "workers": len(records),
             SHARED_MODEL: 1 if self.has_shared_model else None,
+            EFFECTIVE_WORKERS: _effective_workers(shares),
             "undelivered": next(iter(records.values())).undelivered,  # equal on all workers
         }
         self._counters = {name: row[name] for name in ("seconds", "bytes", "lr", "workers")}
@@ -151,7 +154,7 @@ class LogFile:
 
         shares = {worker: share for worker, share in shares.items() if probes[worker][1].size}
         total = sum(shares.values())
-        n = total**2 / sum(share**2 for share in shares.values()) if shares else 0
+        n = _effective_workers(shares)
         if len(shares) < 2 or n <= 1:
             return columns
         gradients = _centered({worker: probes[worker][1] for worker in shares}, shares)
@@ -170,7 +173,7 @@ class LogFile:
         self._next_step = step + 1
         rows = bisect_left(self._steps, step)
         try:
-            if not rows and self.has_shared_model != (SHARED_MODEL in self._columns):
+            if not rows and {*self._further_columns()} != {*self._columns} - {*COLUMNS}:
                 self._replace_header()
 
             line = (",".join(_cell(row.get(name)) for name in self._columns) + "\n").encode()
@@ -186,13 +189,22 @@ class LogFile:
             self._steps[rows:] = [step]
             self._sizes[rows + 1 :] = [self._sizes[rows] + len(line)]
 
+    def _further_columns(self) -> list[str]:
+        is_used = {SHARED_MODEL: self.has_shared_model, EFFECTIVE_WORKERS: len({*self.shares}) > 1}
+        return [name for name in is_used if is_used[name]]
+
     def _replace_header(self) -> None:
         """Empty the file, and begin it with the columns of this run."""
-        columns = [*COLUMNS, SHARED_MODEL] if self.has_shared_model else [*COLUMNS]
+        columns = [*COLUMNS, *self._further_columns()]
         self._file.truncate(0)
         self._steps = []
         self._sizes = [self._file.write((",".join(columns) + "\n").encode())]
         self._columns = columns
+
+
+def _effective_workers(shares: Mapping[int, float]) -> float:
+    """Return the number of equal workers whose mean has as much noise as this weighted one."""
+    return sum(shares.values()) ** 2 / sum(share**2 for share in shares.values()) if shares else 0
 
 
 def _cell(value: float | None) -> str:

@@ -214,6 +214,11 @@ def _in_units_of(
     """
     units = theorem.units
     is_converted = units.counts_gradients and OWN_LOG_COLUMNS <= log.columns.keys()
+    if is_converted and "effective_workers" in log.columns:
+        raise InputError(
+            f"{theorem.name} is about workers of equal weight, but those of this log have unequal "
+            "ones. Compare it with another run by --baseline"
+        )
     n = number_of_workers(given)
     if is_converted and not given.keys() & {"n", NUM_WORKERS}:
         n = max(1, round(log.columns["workers"][0].values.max()))

@@ -15,7 +15,10 @@ QUANTITIES = ("loss", "grad_norm2", "grad_norm", "grad_norm1", "distance2", "dis
 SQUARES = {"grad_norm": "grad_norm2", "distance": "distance2"}  # as which these are read
 COSTS = ("seconds", "bytes")
 # These are written by `log=`.
-DIAGNOSTICS = ("grad_variance", "heterogeneity", "consensus2", "workers", "shared_model")
+DIAGNOSTICS = (
+    *("grad_variance", "heterogeneity", "consensus2"),
+    *("workers", "shared_model", "effective_workers"),
+)
 COUNTERS = (  # a log's step is a counter of the first group that it has
     ("globalstep", "numupdates", "optimizerstep"),
     ("step", "steps", "iteration", "iter", "itr"),

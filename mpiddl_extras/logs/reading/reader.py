@@ -222,6 +222,9 @@ def _columns(table: Table, roles: Mapping[str, int], notices: list[str]) -> dict
         except ConfigurationError:  # no verdict needs them
             notices.append(f"{table.describe(roles[role])} is not numeric, and is not used")
 
+    if "effective_workers" in columns:  # the n of the estimates, and of a theorem's noise term
+        columns["workers"] = columns["effective_workers"]
+
     may_be_negative = (
         ("loss", "grad_norm2") if "grad_variance" in columns else ("loss",)
     )  # an estimate
