@@ -58,3 +58,9 @@ def test_a_users_inner_compressor_need_not_be_hashable():
     v = np.zeros(50)
     nested = RandK(0.2, inner=Unhashable())
     assert np.array_equal(nested.sample_indices(v, KEY), RandK(0.2).sample_indices(v, KEY))
+
+
+def test_the_shapes_of_a_users_layout_may_be_lists():
+    v = np.zeros(50)
+    of_lists = RandK(0.2).sample_indices(v, KEY._replace(shapes=([5, 10],)))
+    assert np.array_equal(of_lists, RandK(0.2).sample_indices(v, KEY))
