@@ -83,6 +83,8 @@ class Accordion(AdaptiveWrapper):
 
 
 class _State(UpdateAwareState):
+    bypasses = ("encode",)
+
     def __init__(self, compressor: Accordion, like: Array, key: MessageKey, scale: float) -> None:
         super().__init__(compressor, like, key, scale)
         self.accordion = compressor

@@ -58,6 +58,7 @@ class GradiVeQ(SufficientFactors):
 
 class _State(CompressorState):
     single_phase = False
+    bypasses = ("encode", "decode")
 
     def __init__(self, compressor: GradiVeQ, like: Array, key: MessageKey) -> None:
         super().__init__(compressor, like, key)

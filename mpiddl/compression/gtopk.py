@@ -39,6 +39,8 @@ class GTopK(GlobalSparsifier):
 
 
 class _State(GlobalSparsifierState):
+    bypasses = ("decode",)
+
     def average(self, v: Array) -> Generator[Any, Any, Array]:
         """Merge the top-k vectors of all ranks and record this rank's contribution."""
         b = v.size

@@ -47,6 +47,7 @@ class GlobalSparsifierState(CompressorState):
     """Channel state whose payload, after `average`, holds this rank's k contributed entries."""
 
     single_phase = False
+    bypasses: tuple[str, ...] = ("encode", "decode")
 
     def __init__(self, compressor: GlobalSparsifier, like: Array, key: MessageKey) -> None:
         super().__init__(compressor, like, key)

@@ -46,6 +46,8 @@ class OkTopK(GlobalSparsifier):
 
 
 class _State(GlobalSparsifierState):
+    bypasses = ("decode",)
+
     def average(self, v: Array) -> Generator[Any, Any, Array]:
         """Reduce the local top-k entries by region, then all-gather the largest sums."""
         xp = namespace(v)

@@ -52,6 +52,7 @@ class PowerSGD(SufficientFactors):
 
 class _State(CompressorState):
     single_phase = False
+    bypasses = ("encode", "decode")
 
     def __init__(self, compressor: PowerSGD, like: Array, key: MessageKey) -> None:
         super().__init__(compressor, like, key)

@@ -40,6 +40,7 @@ class SharedScaleState(CompressorState):
     """Channel state for scaler sharing; the compressor `quantizer` must accept a given scale."""
 
     single_phase = False
+    bypasses = ("encode",)
 
     def __init__(self, compressor: Any, like: Array, key: MessageKey, scale: float) -> None:
         super().__init__(compressor, like, key, scale)

@@ -68,6 +68,8 @@ class VarianceSparsifier(VariableSparsifier):
 
 
 class _State(CompressorState):
+    bypasses = ("encode",)
+
     def __init__(self, compressor: VarianceSparsifier, like: Array, key: MessageKey) -> None:
         super().__init__(compressor, like, key)
         self.sparsifier = compressor
