@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import tracemalloc
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -13,6 +14,7 @@ import mpiddl
 from mpiddl.comm import mpi, node
 from mpiddl.comm.collectives import auto, halving_doubling, steps
 from mpiddl.comm.engine import Engine
+from mpiddl.compression.identity import Identity
 from mpiddl.errors import BufferMismatch, ConfigurationError, ProtocolError
 from mpiddl.runtime.reduction import SharedGradient
 from mpiddl.system.caching import BoundedCache
@@ -146,6 +148,17 @@ def test_training_matches_the_simulator(comm, line):
 
 
 @pytest.mark.enough(3)
+def test_shared_memory_does_not_bypass_a_subclass_of_identity(comm):
+    class Silent(Identity):
+        def encode(self, v, payload, key):
+            return super().encode(0 * v, payload, key)
+
+    plain = mpiddl.Variant.parse("bsp / allreduce:auto / sgd:0.1")
+    variant = replace(plain, channel=replace(plain.channel, compressor=Silent()))
+    problem = mpiddl.problem("iso", comm.size)
+    assert np.array_equal(mpiddl.run(mpiddl.Run(variant, problem, 2), comm).x, problem.start())
+
+
 def test_replicas_agree_under_a_quorum(comm):
     problem = mpiddl.problem("nc", comm.size, seed=11, d=12, layers=4, zeta2=0.5)
     line = "ssp:2 / allreduce:auto,quorum=solo / identity / layerwise / sgd:0.1"
