@@ -40,6 +40,19 @@ def test_replicas_that_differ_are_refused_on_all_ranks(comm, tmp_path, variant, 
         train(model, opt, CHECK_INTERVAL)
 
 
+def test_the_refusal_names_max_norm_and_its_remedy_works(comm):
+    def train_table(max_norm):
+        opt = distributed(table := nn.Embedding(comm.size, 8, max_norm=max_norm))
+        with opt:
+            rows = table(torch.tensor([comm.rank]))
+            torch.renorm(rows, 2, 0, 0.1).sum().backward()
+            opt.step()
+
+    train_table(None)
+    with pytest.raises(ConfigurationError, match="max_norm.*renorm"):
+        train_table(0.1)
+
+
 @pytest.mark.parametrize("dtype", [torch.float32, torch.float16, torch.bfloat16])
 def test_weights_that_one_rank_loads_are_refused_however_late(comm, dtype):
     """The steps before the last comparison of equal bits allow no rounding errors."""
