@@ -59,8 +59,8 @@ def summary(session: DDPSession) -> str:
         line += f"; {100 * share:.1f} % of the recent gradient undelivered, on average"
     if exchange.exceptional_passes:
         line += f"; exceptional gradients sent uncompressed: {exchange.exceptional_passes}"
-    if session.timings.script_calls:
-        line += f"; {blocked:.1f} s in {session.timings.script_calls} collectives of the script"
+    if calls := session.timings.script_calls:
+        line += f"; {blocked:.1f} s in {calls} collective{'s' * (calls > 1)} of the script"
     if session.common.times_shown:
         line += f"; extra exchanges for the common model: {session.common.times_shown}"
     if common_bytes:
