@@ -24,7 +24,7 @@ from mpiddl.variant import Variant
 from theory.common import choices
 from theory.testbed.measured import Trajectory
 from theory.testbed.recursions.events import earlier_rounds
-from theory.testbed.stale_gossip import gossip_weights, versions
+from theory.testbed.stale_gossip import versions, weights_of_matrix
 from theory.testbed.weights import GradientWeights
 
 
@@ -45,7 +45,7 @@ def build(spec: TrialSpec, problem: Problem, staleness: float) -> Run:
     channel = components.channel(spec, problem.layout.size)
     step_size = spec.n * spec.lr
     if spec.unit_mean_weights:
-        step_size /= gossip_weights(spec.topology, spec.n, rounds, staleness).weights.mean()
+        step_size /= weights_of_matrix(w, rounds, staleness).weights.mean()
     optimizers = Optimizers(SGD(step_size), SGD(1))
     variant = Variant(SSP(int(staleness)), gossip, channel, Whole(), optimizers)
     return Run(variant, problem, rounds, eval_every=rounds, replay_order=order)

@@ -9,6 +9,7 @@ from functools import lru_cache
 import numpy as np
 from numpy.typing import NDArray
 
+from theory.testbed.base import Floats
 from theory.testbed.weights import GradientWeights
 
 ARRIVAL_PROBABILITY = 0.4  # that a neighbour's current model has arrived, in each round
@@ -28,10 +29,15 @@ def versions(n: int, rounds: int, staleness: float) -> NDArray[np.int64]:
 
 @lru_cache(maxsize=8)  # a trial asks for its problem many times
 def gossip_weights(topology: str, n: int, rounds: int, staleness: float) -> GradientWeights:
-    """Return the weights under SSP, by running gossip on the coefficients of the gradients."""
+    """Return `weights_of_matrix` for the mixing matrix of `topology`."""
     from theory.communication.mixing import mixing_matrix  # deferred: loads SymPy
 
-    w = mixing_matrix(topology, n)
+    return weights_of_matrix(mixing_matrix(topology, n), rounds, staleness)
+
+
+def weights_of_matrix(w: Floats, rounds: int, staleness: float) -> GradientWeights:
+    """Return the weights under SSP, by running gossip on the coefficients of the gradients."""
+    n = len(w)
     workers = np.arange(n)
     models = np.zeros((rounds + 1, n, rounds * n))
     published = np.zeros_like(models)  # the last entry stays 0, and serves as version -1

@@ -6,7 +6,10 @@
 from __future__ import annotations
 
 import json
+import pickle
 import re
+import subprocess
+import sys
 from dataclasses import dataclass, fields, replace
 
 import numpy as np
@@ -36,6 +39,7 @@ from mpiddl.problems.synthetic import SyntheticProblem
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 from tests.bench.verify.simulated_trials import SPECS, failed, first, library_result
+from tests.launcher import environment
 from theory.testbed.measured import CheckResult, Trajectory
 from theory.verify.report import TrialResult
 from theory.verify.suite import TRIALS
@@ -390,3 +394,17 @@ def test_the_summary_counts_library_runs_and_inequalities_apart():
     results = [run, replace(run, checks=(differs, *run.checks)), tried(CONTROL, 0.9)]
     counts = trial_counts([TheoremRow("bsp-nonconvex", None, results).as_dict()])
     assert [(count.passed, count.total) for count in counts] == [(2, 3), (2, 2), (0, 1)]
+
+
+@pytest.mark.slow
+def test_a_rank_builds_all_runs_without_sympy():
+    program = (
+        "import pickle, sys\n"
+        "from bench.verify import build\n"
+        "runs = [build(spec, 0) for spec in pickle.load(sys.stdin.buffer).values()]\n"
+        "print(len(runs), 'sympy' in sys.modules)"
+    )
+    specs = select()
+    command = [sys.executable, "-c", program]
+    printed = subprocess.check_output(command, input=pickle.dumps(specs), env=environment())
+    assert printed.decode().split() == [str(len(specs)), "False"]
