@@ -8,9 +8,10 @@ A polynomial maps each monomial m, a tuple with the exponent of every variable, 
 c.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from functools import cache
+from itertools import compress
 from math import prod
 
 import sympy as sp
@@ -176,8 +177,21 @@ def _exact_quotient(p: PolyElement, factor: PolyElement) -> PolyElement | None:
     num, den = (sum(c * _at_test_point(m) for m, c in x.items()) for x in (p, factor))
     if den and num % den:
         return None
-    quotient, remainder = p.div(factor)
-    return None if remainder else quotient
+
+    # SymPy's division takes quadratic time. So divide the coefficient of each monomial in the
+    # variables that the factor lacks.
+    lacks = [not degree for degree in factor.degrees()]
+    parts: dict[tuple[int, ...], PolyElement] = defaultdict(lambda: p.ring.zero)
+    for m, c in p.items():
+        parts[tuple(compress(m, lacks))][m] = c
+
+    quotient = p.ring.zero
+    for part in parts.values():
+        terms, remainder = part.div(factor)
+        if remainder:
+            return None
+        quotient.update(terms)
+    return quotient
 
 
 @cache

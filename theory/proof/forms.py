@@ -187,7 +187,7 @@ class Form(_Combination[Atom]):
         return cls({key: c for key, c in terms.items() if c != 0})
 
     def __getitem__(self, atom: Atom) -> sp.Expr:
-        return self.terms.get(atom, sp.Integer(0))
+        return self.terms.get(atom, sp.S.Zero)
 
     def __add__(self, other: Form) -> Form:
         return Form.total((self, other))

@@ -131,7 +131,7 @@ class Huber(Synthetic):
         """Return f(v): (..., d) -> (...)."""
         size = np.abs(v)
         inside = np.minimum(size, self.c)
-        value: Floats = self.L * np.sum(inside * (size - inside / 2), axis=-1)
+        value: Floats = self.L * np.einsum("...j,...j->...", inside, size - inside / 2)
         return value
 
     def gradient(self, v: Floats) -> Floats:
@@ -153,9 +153,9 @@ class PseudoHuber(Synthetic):
 
     def value(self, v: Floats) -> Floats:
         """Return f(v): (..., d) -> (...)."""
-        value: Floats = self.c**2 * ((np.hypot(1, v / self.c) - 1) @ self.a)
+        value: Floats = self.c**2 * ((np.sqrt(1 + (v / self.c) ** 2) - 1) @ self.a)
         return value
 
     def gradient(self, v: Floats) -> Floats:
         """Return grad f(v): (..., d) -> (..., d)."""
-        return self.a * v / np.hypot(1, v / self.c)
+        return self.a * v / np.sqrt(1 + (v / self.c) ** 2)

@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 import sympy as sp
 
+from theory.common import fractions
 from theory.common.algebra import canonical, factor_positive, is_zero, over_generators
 from theory.common.positivity import Domain
 from theory.proof.forms import cancel_factors
@@ -48,6 +49,15 @@ def test_random_expression(seed):
 
 def test_common_factors_cancel():
     assert cancel_factors((1 - lam**2) * L / (2 * L - 2 * lam * L)) == (1 + lam) / 2
+
+
+def test_a_factor_cancels_only_if_it_divides_every_part(monkeypatch):
+    monkeypatch.setattr(fractions, "_at_test_point", lambda monomial: 0)  # rules out no factor
+    multiple = sp.expand((1 - gam * lam) * (1 + gam + L * lam + L**2))
+    assert cancel_factors(multiple / (1 - gam * lam)) == 1 + gam + L * lam + L**2
+    for extra in (1, L, L**2 * gam, L**3):
+        quotient = (multiple + extra) / (1 - gam * lam)
+        assert sp.cancel(cancel_factors(quotient) - quotient) == 0
 
 
 @pytest.mark.parametrize("steps", [0, 1, 2, 7, 12])
