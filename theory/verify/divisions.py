@@ -62,8 +62,6 @@ def _vanishing_factors(divisor: sp.Expr, domain: Domain) -> Iterator[sp.Expr]:
 
 def _is_nonzero(value: sp.Expr, domain: Domain) -> bool:
     """Return whether it is proved that `value` is 0 nowhere on the domain."""
-    if value.is_Symbol and not Domain().nonnegative(value, strict=True):
-        return domain.at(value, sp.S.Zero).is_empty()  # n = tau (1 + s) for tau <= n hides tau = 0
     if depends_on_step(value):  # T - t and H - k are at least 1, as any T and H are
         shifted = value.xreplace({T: T + t, H: H + k})
         if any(Domain().nonnegative(x, strict=True) for x in (shifted, -shifted)):
