@@ -22,7 +22,7 @@ from mpiddl.checkpoint.collective import run_on_all_ranks
 from mpiddl.comm import Communicator
 from mpiddl.comm.collectives import recursive_doubling
 from mpiddl.comm.engine import Task
-from mpiddl.compression import Channel
+from mpiddl.compression import Channel, is_uncompressed
 from mpiddl.compression.base import keeps_zeros
 from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.core import Core
@@ -38,7 +38,7 @@ TAG = 5  # on the uncounted communicator
 
 def _keeps_entries(channel: Channel, carries_models: bool) -> bool:
     if carries_models and not channel.has_reference:
-        return str(channel) == "identity"
+        return is_uncompressed(channel)
     return keeps_zeros(channel.compressor)
 
 

@@ -1,6 +1,6 @@
 """No shortcut for a built-in compressor passes over the methods of a user's subclass."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import pytest
 
@@ -9,6 +9,8 @@ from mpiddl.compression import compressors
 from mpiddl.compression.direct import CompressorState
 from mpiddl.compression.powersgd import PowerSGD
 from mpiddl.errors import ConfigurationError
+from mpiddl.names import parse_variant
+from mpiddl.runtime.param_writes import keeps_writes
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore::mpiddl.TrafficWarning")]
 BUILT_IN = (
@@ -82,3 +84,10 @@ def test_an_override_takes_effect_with_a_state_of_its_own(method, monkeypatch):
             return CompressorState(self, like, key)
 
     assert distance_moved_by(Stateless, "", monkeypatch) < 1e-12
+
+
+def test_a_subclass_of_the_identity_may_distort_a_write():
+    plain = parse_variant("local:4 / allreduce / identity")
+    halving = replace(plain.channel, compressor=subclass(compressors["identity"], "encode", 0.5)())
+    assert keeps_writes(plain)
+    assert not keeps_writes(replace(plain, channel=halving))
