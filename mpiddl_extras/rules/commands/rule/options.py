@@ -92,7 +92,10 @@ class RuleOptions(DataOptions, FolderOptions):
         add("--penalty", choices=PENALTIES,
             help="W / 2 |x|^2, W sum x_j^2 / (1 + x_j^2), or none; default: ridge")  # fmt: skip
         add_seed(parser, "of the shards, batches, coins and compressors")
-        help_text = "simulate this many workers, also without mpirun; default: one on each rank"
+        help_text = (
+            "simulate this many workers, also without mpirun; default: one on each rank, and 4 in "
+            "a comparison on one rank"
+        )
         add_int(parser, "--workers", help_text, 1, MAX_SIMULATED_RANKS, dest="simulated_workers")
         add_int(parser, "--steps", "gradients per worker on the curve; default: 128", 1, MAX_STEPS)
         step_size = partial(parse_positive, "a step size")
