@@ -425,7 +425,7 @@ def test_the_closing_line_has_the_time_in_the_scripts_collectives(capsys):
         return model
 
     run(script, "asp / ps")
-    found = re.search(r"([0-9.]+) s in 1 collectives", capsys.readouterr().err)
+    found = re.search(r"([0-9.]+) s in 1 collective ", capsys.readouterr().err)
     assert RANK or float(found[1]) > 0
 
 
