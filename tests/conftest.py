@@ -129,7 +129,7 @@ def ample_budget() -> Iterator[None]:
         yield
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def small_fashion_mnist(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Replace Fashion-MNIST with 40 synthetic training images and 20 test images."""
     folder, random = tmp_path_factory.mktemp("small_fashion_mnist"), np.random.default_rng(0)
