@@ -15,13 +15,13 @@ EQUAL = [1] * 16
 UNEQUAL = [60] + [1] * 15  # as much noise as 1.56 equal workers
 
 
-def train(path, weights, steps=300):
+def train(path, weights, steps=300, first_step=0):
     """Log SGD on |x|^2 / 2 with sigma2 = 1."""
     rng = np.random.default_rng(0)
     x = np.full(D, 0.1)
     log = SimulatedLog(path, x)
     log.file.shares = weights
-    for step in range(steps):
+    for step in range(first_step, steps):
         gradients = x + rng.normal(size=(len(weights), D)) / D**0.5
         log.add(step, gradients, loss=x @ x / 2, lr=0.5)
         x = x - 0.5 * np.average(gradients, axis=0, weights=weights)
@@ -51,3 +51,23 @@ def test_a_new_run_decides_whether_the_file_has_effective_workers(tmp_path):
     assert read(path)["effective_workers"].tolist() == [1.6, 1.6]
     train(path, EQUAL, steps=2)
     assert "effective_workers" not in read(path).dtype.names
+
+
+def test_a_run_that_resumes_with_unequal_weights_adds_the_column_and_keeps_its_rows(tmp_path):
+    path = tmp_path / "log.csv"
+    train(path, [1, 1, 1], steps=3)
+    earlier = path.read_text().splitlines()[1:3]
+    train(path, [3, 0, 1], steps=4, first_step=2)
+    assert read(path)["effective_workers"].tolist() == [3, 3, 1.6, 1.6]
+    assert path.read_text().splitlines()[1:3] == [f"{row},3" for row in earlier]
+
+    train(path, [1, 1], steps=5, first_step=3)
+    assert read(path)["effective_workers"].tolist() == [3, 3, 1.6, 2, 2]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", [10, 60])
+def test_a_correct_run_that_resumes_with_unequal_weights_does_not_fail(tmp_path, step):
+    train(tmp_path / "log.csv", EQUAL, steps=step)
+    log = train(tmp_path / "log.csv", UNEQUAL, first_step=step)
+    assert check(log, "bsp-nonconvex", L=1, f_star=0)[0].verdict is not Verdict.FAILS
