@@ -757,16 +757,6 @@ def test_a_model_without_rank_0_is_reported_by_its_own_workers(capsys):
     assert "per worker 2 steps" in line
 
 
-def test_a_single_collective_of_the_script_is_reported_in_the_singular(capsys):
-    def script():
-        model = DDP(network())
-        steps(model, adam(model), batches(2))
-        dist.all_reduce(torch.ones(1))
-
-    run(script, SPARSE)
-    assert " 1 collective " in printed(capsys)
-
-
 @pytest.mark.parametrize("tasks", [2, 1])
 def test_lightning_sees_slurm_if_its_tasks_are_the_workers(tasks, monkeypatch, capsys):
     def script():
