@@ -22,7 +22,7 @@ from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
 from mpiddl.architecture.shards import shards
-from mpiddl.arrays import block_slices
+from mpiddl.arrays import block_slices, is_builtin
 from mpiddl.comm.collectives.barrier import barrier
 from mpiddl.comm.engine import Wait
 from mpiddl.compression import Channel
@@ -47,7 +47,7 @@ class Shared(ServerlessArchitecture):
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
     ) -> None:
         """Reject compression, staleness and optimizers that cannot be sharded."""
-        if str(channel) != "identity":
+        if str(channel) != "identity" or not is_builtin(channel.compressor):
             raise ConfigurationError(
                 f"ranks that share memory read updates directly, so {channel} cannot compress "
                 "them: use identity, or allreduce"

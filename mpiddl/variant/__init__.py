@@ -24,7 +24,7 @@ import numpy as np
 from mpiddl.architecture import Architecture, architectures
 from mpiddl.architecture.allreduce import group_size
 from mpiddl.comm.collectives.native import require_tags
-from mpiddl.compression import Channel
+from mpiddl.compression import Channel, Unbiased
 from mpiddl.compression.after import DelayedCompression
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.identity import Identity
@@ -64,7 +64,7 @@ def check_warmup(
         )
 
     compressor = channel.compressor
-    if isinstance(compressor, Identity):
+    if isinstance(compressor, Identity) and compressor.error_bound(1) == Unbiased(0.0):
         return
     later = compressor
     if isinstance(compressor, DelayedCompression):
