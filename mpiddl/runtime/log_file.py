@@ -26,7 +26,6 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
-from mpiddl.system.saving import atomic_write
 
 COLUMNS = (
     *("step", "seconds", "bytes", "lr", "loss"),
@@ -177,7 +176,8 @@ class LogFile:
             if not rows and {*self._further_columns()} != {*self._columns} - {*COLUMNS}:
                 self._replace_header()
             if EFFECTIVE_WORKERS in {*self._further_columns()} - {*self._columns}:
-                self._add_effective_workers(rows)
+                # The run has resumed a log of equal workers, whose only column for n is this one.
+                row = {**row, "workers": row.get(EFFECTIVE_WORKERS, row["workers"])}
 
             line = (",".join(_cell(row.get(name)) for name in self._columns) + "\n").encode()
             if self._file.seek(0, os.SEEK_END) > self._sizes[rows]:
@@ -203,18 +203,6 @@ class LogFile:
         self._steps = []
         self._sizes = [self._file.write((",".join(columns) + "\n").encode())]
         self._columns = columns
-
-    def _add_effective_workers(self, rows: int) -> None:
-        """Keep the first `rows` rows, whose workers had equal weights, and give them the column."""
-        header, *lines = self.path.read_bytes()[: self._sizes[rows]].splitlines()
-        with atomic_write(self.path) as file:
-            file.write(header + f",{EFFECTIVE_WORKERS}\n".encode())
-            for line in lines:
-                cells = dict(zip(self._columns, line.split(b","), strict=False))
-                file.write(line + b"," + cells.get("workers", b"") + b"\n")
-        self.close()
-        self._steps = []
-        self._open()
 
 
 def _effective_workers(shares: Mapping[int, float]) -> float:

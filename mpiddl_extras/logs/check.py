@@ -204,6 +204,12 @@ def _check_reading(log: Log, theorem: str, constants: dict[str, float]) -> tuple
     return finding, evidence
 
 
+def _has_unequal_weights(log: Log) -> bool:
+    """A log that was begun with equal weights shows unequal ones by a fraction in `workers`."""
+    has_fractions = any((run.values % 1 > 0).any() for run in log.columns["workers"])
+    return has_fractions or "effective_workers" in log.columns
+
+
 def _in_units_of(
     theorem: Theorem, log: Log, given: dict[str, float], notes: list[str]
 ) -> tuple[Log, dict[str, float], int]:
@@ -214,7 +220,7 @@ def _in_units_of(
     """
     units = theorem.units
     is_converted = units.counts_gradients and OWN_LOG_COLUMNS <= log.columns.keys()
-    if is_converted and "effective_workers" in log.columns:
+    if is_converted and _has_unequal_weights(log):
         raise InputError(
             f"{theorem.name} is about workers of equal weight, but those of this log have unequal "
             "ones. Compare it with another run by --baseline"
