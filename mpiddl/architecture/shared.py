@@ -47,9 +47,10 @@ class Shared(ServerlessArchitecture):
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
     ) -> None:
         """Reject compression, staleness and optimizers that cannot be sharded."""
-        if str(channel) != "identity" or not is_builtin(channel.compressor):
+        name = str(channel) if is_builtin(channel.compressor) else type(channel.compressor).__name__
+        if name != "identity":
             raise ConfigurationError(
-                f"ranks that share memory read updates directly, so {channel} cannot compress "
+                f"ranks that share memory read updates directly, so {name} cannot compress "
                 "them: use identity, or allreduce"
             )
         if sync.staleness:

@@ -23,8 +23,9 @@ import numpy as np
 
 from mpiddl.architecture import Architecture, architectures
 from mpiddl.architecture.allreduce import group_size
+from mpiddl.architecture.checks import REFERENCE_LENGTH
 from mpiddl.comm.collectives.native import require_tags
-from mpiddl.compression import Channel, Unbiased
+from mpiddl.compression import Channel
 from mpiddl.compression.after import DelayedCompression
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.identity import Identity
@@ -64,7 +65,7 @@ def check_warmup(
         )
 
     compressor = channel.compressor
-    if isinstance(compressor, Identity) and compressor.error_bound(1) == Unbiased(0.0):
+    if isinstance(compressor, Identity) and compressor.error_bound(REFERENCE_LENGTH).delta == 1:
         return
     later = compressor
     if isinstance(compressor, DelayedCompression):

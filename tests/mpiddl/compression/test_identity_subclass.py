@@ -19,15 +19,17 @@ LAYOUT = Layout(("w",), ((1000,),))
 
 class Lossy(Identity):
     def error_bound(self, b):
-        return Unbiased(99.0)
+        return Unbiased(b / min(b, 10) - 1)
 
     def decode(self, payload, out, key):
-        is_kept = np.random.default_rng(0).random(out.size) < 0.01
-        out[...] = 100 * is_kept * payload.view(out.dtype)
+        share = min(1, 10 / out.size)
+        is_kept = np.random.default_rng(0).random(out.size) < share
+        out[...] = is_kept * payload.view(out.dtype) / share
 
 
 class Exact(Identity):
-    pass
+    def error_bound(self, b):
+        return Unbiased(0.0, independent=False)
 
 
 def check(text, compressor):
@@ -42,7 +44,7 @@ def check(text, compressor):
     ("text", "cause"),
     [
         ("asp / pairwise:ring", "lossy"),
-        ("bsp / shared", "share memory"),
+        ("bsp / shared", "Lossy cannot"),
         ("bsp / gossip:ring", "gamma"),
         ("bsp / allreduce / identity / whole / one_bit_adam:0.01,warmup=2", "uncompressed warm-up"),
     ],
