@@ -9,8 +9,6 @@ A question is a folder with these three modules:
 | `question` | 0     | `QUESTION`, a `Question`: its files, answer and report sections  |
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path

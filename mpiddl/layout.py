@@ -5,8 +5,6 @@ partitions it into buckets that are exchanged independently. The plan is fixed b
 residuals and optimizer state can be kept per bucket.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The specs of every compressor in every channel that accepts it."""
 
-from __future__ import annotations
-
 import pytest
 
 from mpiddl.compression import channel_types, compressors

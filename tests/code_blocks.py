@@ -1,7 +1,5 @@
 """Read the code blocks and shell commands of a Markdown page."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

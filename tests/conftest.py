@@ -1,7 +1,5 @@
 """Shared fixtures and collection hooks."""
 
-from __future__ import annotations
-
 import gc
 import gzip
 import os

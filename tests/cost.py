@@ -1,7 +1,5 @@
 """Measures of cost that do not depend on the machine's speed."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 

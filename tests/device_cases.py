@@ -1,7 +1,5 @@
 """Compressors and NumPy calls that several files of tests try on a device."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from mpiddl.compression import compressors

@@ -3,8 +3,6 @@
 With `exact`, results must be bitwise identical. Otherwise they may differ by rounding.
 """
 
-from __future__ import annotations
-
 from time import perf_counter
 
 import numpy as np

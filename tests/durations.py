@@ -5,8 +5,6 @@ also use the CPU while they wait. A fixture that several tests share is charged 
 parts, and not to the test that happens to be first. A skipped test is not listed.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

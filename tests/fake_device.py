@@ -10,8 +10,6 @@ The functions and arguments that CuPy lacks are refused; tests/cupy checks these
 CuPy itself. Every operation passes through `FakeDevice.run`, which subclasses extend.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Variants of all cells and awkward problems for them, in the simulator and under MPI."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from mpiddl.problems.logistic import LogisticRegression

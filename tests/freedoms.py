@@ -4,8 +4,6 @@ Each program has a free form and a cautious one, which copies everything. `diffe
 The variants are drawn from the registries, so a new component is tried without an edit here.
 """
 
-from __future__ import annotations
-
 import random
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass

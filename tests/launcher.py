@@ -1,7 +1,5 @@
 """Starts small MPI jobs from tests, with whichever MPI this environment has."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Read the file of `log=`, and write one for workers that are simulated in a single process."""
 
-from __future__ import annotations
-
 import csv
 
 import numpy as np

@@ -14,8 +14,6 @@ It is drawn from the cases that ``-k`` leaves, and a case that is named by its i
 `make test-slow` runs the tests that are marked ``slow``, and `make test` the others.
 """
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from collections.abc import Sequence

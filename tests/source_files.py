@@ -1,7 +1,5 @@
 """The source files of the four packages, and the modules that each imports."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from functools import cache

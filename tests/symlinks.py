@@ -1,7 +1,5 @@
 """Folders of symbolic links, and a check that their targets stay as they are."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

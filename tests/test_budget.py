@@ -1,7 +1,5 @@
 """The slow tests of each change are chosen by their cost, and the list of the others is current."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Starts tests/mpi once per number of ranks, each in an MPI job of its own with a time limit."""
 
-from __future__ import annotations
-
 import re
 from importlib.util import find_spec
 

@@ -1,7 +1,5 @@
 """Samples cover what they promise, and the full suite leaves nothing out."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -179,7 +179,7 @@ def _replay(options: ReplayOptions, network: NamedNetwork | None) -> bool:
     return not any(replayed.mismatches for replayed in replays)
 
 
-def _print_table(console: "Console", replays: Sequence[Replayed]) -> None:
+def _print_table(console: Console, replays: Sequence[Replayed]) -> None:
     from rich.text import Text
 
     from bench.output.tables import plain_table, print_table

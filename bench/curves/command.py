@@ -5,8 +5,6 @@ All ranks train a wave under MPI. Each row is then studied and judged by one ran
 rank 0 saves and prints those that are finished.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from functools import cache, partial

@@ -1,7 +1,5 @@
 """The picture of the loss curves that a run saves beside its report."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import count
 from math import ceil

@@ -1,7 +1,5 @@
 """The table of speed-ups, on all ranks. The ranks of a pool share its simulations."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace

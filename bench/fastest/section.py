@@ -1,7 +1,5 @@
 """The report's section on the table of speed-ups: its table, and a bar chart for each cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 

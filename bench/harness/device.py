@@ -1,7 +1,5 @@
 """--device: variants train on a GPU; reference runs and claims stay on the CPU."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections import Counter

@@ -5,8 +5,6 @@ and both results must be bitwise identical, unless the ranks round differently (
 `bench.harness.runner.JobRunner` executes jobs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """The network that --network selects, read or measured once for all ranks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING

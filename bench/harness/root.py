@@ -1,7 +1,5 @@
 """The communicator of a command, and file access, which only rank 0 performs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from contextvars import ContextVar

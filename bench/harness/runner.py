@@ -6,8 +6,6 @@ concurrently on subcommunicators. Timing-dependent runs are then replayed in the
 their recorded arrival order. Results are gathered on rank 0.
 """
 
-from __future__ import annotations
-
 import gc
 import time
 import warnings

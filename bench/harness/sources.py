@@ -1,7 +1,5 @@
 """Send the data sets that rank 0 has read to all ranks, with one copy on each host."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING

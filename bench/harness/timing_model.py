@@ -4,8 +4,6 @@ The gradient is a fixed Gaussian vector, produced layer by layer. Its compute ti
 the run, as if an accelerator did the work. The loss is 0, so evaluation takes no time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 

@@ -4,8 +4,6 @@ A job is refused only if what it certainly needs does not fit. If its estimated 
 gets a warning. The fixed costs are measured: see "Memory of the bench" in docs/performance.md.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ The host's first rank writes an array to a file without a name, which the others
 and map. It takes no space in /dev/shm, and Linux frees it with the last rank, also after a kill.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The scaling laws on all ranks: MPI runs on each linear problem, judged by a pool of ranks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from itertools import groupby, islice

@@ -8,8 +8,6 @@ A run starts at the optimum and trains many independent models, so that one sequ
 gives many samples. `bench.laws.judging` plans the runs and judges them.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Iterator, Sequence
 from copy import copy

@@ -1,7 +1,5 @@
 """The options that choose problems and describe data files, and the reading of those files."""
 
-from __future__ import annotations
-
 from argparse import ArgumentParser as Parser
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -7,8 +7,6 @@ cursor, so nothing needs restoring after Ctrl-C. Only rank 0 calls `open_console
 rich; the other ranks use `Progress(None)`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal
@@ -62,7 +60,7 @@ def launcher_stdout() -> str:
         inherited = os.readlink(f"/proc/{ancestors[first - 1][0]}/fd/1")
         if os.readlink("/proc/self/fd/1") != inherited or stat.S_ISREG(os.fstat(1).st_mode):
             return own_stdout
-    except (OSError, ValueError, IndexError, StopIteration):
+    except OSError, ValueError, IndexError, StopIteration:
         return own_stdout
     launchers = takewhile(lambda member: member[1] in LAUNCHERS, ancestors[first:])
     return f"/proc/{list(launchers)[-1][0]}/fd/1"

@@ -34,7 +34,7 @@ def write(path: Path, value: Any, *, indent: int | None = 1) -> None:
     """Write `value` to `path` as JSON, atomically."""
     try:
         text = json.dumps(value, indent=indent, allow_nan=False)
-    except (TypeError, ValueError):  # converting first is slow, and most large files need none
+    except TypeError, ValueError:  # converting first is slow, and most large files need none
         text = json.dumps(_for_json(value), indent=indent, allow_nan=False)
     write_text(path, text + "\n")
 

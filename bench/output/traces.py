@@ -8,8 +8,6 @@ Format  Google, "Trace Event Format": complete events, "ph": "X", with "ts" and 
         microseconds, and metadata events, "ph": "M", that name processes and threads.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A worker's workload: the layers, their sizes, and when each gradient is ready."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The problems and the variants that the options select, set up on all ranks."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

@@ -5,8 +5,6 @@ top-k keeps, and two correct implementations can decide differently. With the re
 the NumPy reference implementation in `theory.curves` can verify a tie and follow the run's choice.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any, TypeAlias
 

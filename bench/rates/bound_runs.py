@@ -4,8 +4,6 @@ Each has the settings at which one term's exponents are measured. But it starts 
 optimum, and has noise and different data at once, so that no term of a bound vanishes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple

@@ -1,7 +1,5 @@
 """The library's errors under their theorems' bounds, for the report, the manual and a lecture."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 

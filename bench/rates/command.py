@@ -5,8 +5,6 @@ real ranks. A pool of ranks takes the others one at a time, and simulates them. 
 library with each row's recursion. Rank 0 judges a row as soon as all its results have arrived.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, TypeAlias, cast

@@ -4,8 +4,6 @@ Many theorems are not about a model that the library holds, but about the virtua
 the start less all steps so far, and each of these steps is a gradient at a model of the library.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum
 from math import sqrt

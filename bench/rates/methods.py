@@ -78,7 +78,7 @@ class Setting(NamedTuple):
         term = self.term
         return HardFunction(self.workers, term.sigma, term.shift, dimension, term.start)
 
-    def varying(self, variable: str, variant: str) -> "Setting":
+    def varying(self, variable: str, variant: str) -> Setting:
         """Return the run of `variant`, with more workers or a longer lead if these are varied."""
         workers = GROWTH * self.workers if variable == "n" else self.workers
         lead = GROWTH * self.lead if variable == "s" else self.lead

@@ -4,8 +4,6 @@ Each method has two panels: the error against T, and against n and the x of its 
 axes show multiples of the first run's values, so that all terms fit, and only their slopes differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -52,7 +52,7 @@ def sections(results: ResultFolder, with_plots: bool) -> Iterator[Section]:
     yield from variant_rates.sections(results.records.get("variant_rates", ()), with_plots)
 
 
-def slides(results: ResultFolder) -> Iterator[tuple[str, "Figure"]]:
+def slides(results: ResultFolder) -> Iterator[tuple[str, Figure]]:
     """Yield the picture of the bounds, if the folder has their curves."""
     records = results.records.get("rates", ())
     if bounds_picture.pictured_curves(records):

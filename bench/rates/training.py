@@ -1,7 +1,5 @@
 """Train the packed problem with the library, in the simulator or under MPI."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

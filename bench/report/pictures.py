@@ -5,8 +5,6 @@ legend, where long labels can wrap. Embedded plots get unique ids and rounded co
 are CSS variables that follow the light or dark theme, and text uses the font of the page.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """The pictures that a run saves beside its report. Their colours are fixed, to suit any slide."""
 
-from __future__ import annotations
-
 import re
 import warnings
 from collections.abc import Iterable

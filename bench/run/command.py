@@ -3,8 +3,6 @@
 Every rank executes it. Only rank 0 has a console, so only it prints and saves.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The table of schedules in the main job: simulations that the ranks of a pool share."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from bench.harness.pool import map_on_ranks

@@ -1,7 +1,5 @@
 """Time the steps of a method, in the simulator or under MPI, and judge them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace

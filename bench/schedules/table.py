@@ -1,7 +1,5 @@
 """The records of the table of schedules, and its text for the terminal and the report."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple

@@ -8,8 +8,6 @@ A negative control injects a fault into both, and must fail at its designated ch
 Arrival orders come from the seed, so no result depends on timing.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 from collections.abc import Mapping

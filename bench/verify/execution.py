@@ -6,8 +6,6 @@ A trial is *separable* if its algorithm treats every coordinate alone. Such tria
 variant form a *stack*: one run on their concatenated models (stacking.py).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace

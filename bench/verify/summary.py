@@ -23,7 +23,7 @@ class Count(NamedTuple):
     description: str
 
     @classmethod
-    def of(cls, verdicts: Iterable[bool], description: str) -> "Count":
+    def of(cls, verdicts: Iterable[bool], description: str) -> Count:
         """Count the true `verdicts`."""
         listed = list(verdicts)
         return cls(sum(listed), len(listed), description)

@@ -1,7 +1,5 @@
 """Draw the manual's pictures from the result folder of a default bench run, or rule.png."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Mapping, Sequence
 from pathlib import Path

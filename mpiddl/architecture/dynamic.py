@@ -122,10 +122,10 @@ class _Exchange(Exchange):
         yield from mean.communicate()
         return (yield from mean.decode())
 
-    def wait_for_push(self) -> Generator[Wait, None, None]:
+    def wait_for_push(self) -> Generator[Wait]:
         yield self.handle
 
-    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait]:
         yield self.handle
         if self.handle.value is not None:
             bucket = self.bucket

@@ -10,8 +10,6 @@ Ranks are numbered from 0, or from 1 if the edges name n and not 0.
 `mpiddl.system.inputs.graphs` reads the file formats.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import TYPE_CHECKING

@@ -14,8 +14,6 @@ Update  mpiddl/architecture/grouped_exchange.py::GroupedServerExchange.apply tak
         mpiddl/architecture/grouped_exchange.py::GroupedGossipExchange.apply steps to the mixed one
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from copy import copy
 from dataclasses import dataclass, replace
@@ -130,11 +128,11 @@ class GroupedExchange(Exchange):
         if private.inner is not None:
             namespace(private.x).subtract(private.synced_x, self.update, out=private.x)
 
-    def wait_for_push(self) -> Generator[Wait, None, None]:
+    def wait_for_push(self) -> Generator[Wait]:
         """Wait until this rank has the result, and has passed it on."""
         yield self.round
 
-    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait]:
         """Wait for the result of the round, and apply it."""
         yield self.round
         self.apply(self.result)
@@ -161,7 +159,7 @@ class GroupedExchange(Exchange):
         if self.across_groups:
             self.across_groups.limits_changed()
 
-    def close(self) -> Generator[Wait, None, None]:
+    def close(self) -> Generator[Wait]:
         """Close the leader's exchange."""
         if self.across_groups:
             yield from self.across_groups.close()

@@ -23,8 +23,6 @@ The matrices P must:
 - have a positive diagonal, or values may circulate without mixing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar, cast
@@ -219,7 +217,7 @@ class _Exchange(Exchange):
         task = self.mixer.mix(clock, self.message, is_finite)
         self.handle = self.engine.start(task, f"push-sum of round {clock}")
 
-    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait]:
         yield self.handle
         bucket = self.bucket
         update = self.numerator

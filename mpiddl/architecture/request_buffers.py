@@ -5,8 +5,6 @@ begins with an empty segment, which announces it. Only then does the receiver ta
 segments count as one message.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Protocol
 

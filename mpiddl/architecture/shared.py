@@ -95,7 +95,7 @@ class _Exchange(Exchange):
     def push(self, clock: int, is_finite: bool, /) -> None:
         """Do nothing: the update is already in shared memory."""
 
-    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait]:
         yield from self._barrier()
         for x, (mean, *others), outer in self.blocks:  # blockwise, for cache locality
             for other in others:
@@ -105,13 +105,13 @@ class _Exchange(Exchange):
         yield from self._barrier()
         self.bucket.x[...] = self.bucket.synced_x
 
-    def _barrier(self) -> Generator[Wait, None, None]:
+    def _barrier(self) -> Generator[Wait]:
         sync = getattr(self.comm, "sync_memory", lambda: None)  # simulated ranks share a thread
         sync()
         yield from barrier(self.comm)
         sync()
 
-    def close(self) -> Generator[Wait, None, None]:
+    def close(self) -> Generator[Wait]:
         """Break the reference cycle to release the shared memory without garbage collection."""
         yield from ()
         del self.bucket, self.blocks

@@ -11,8 +11,6 @@ on it is a kernel launch.
 kernels.py fuses such a chain into one kernel, and mpiddl/devices.py has all that needs CuPy.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Iterator
 from enum import IntEnum
@@ -107,7 +105,7 @@ def random_stream(seed: int, purpose: Purpose, *key: int) -> np.random.Generator
         # These are the 32-bit words that NumPy would assemble below, far more slowly.
         entropy = array("I", (seed, 0, 0, 0, purpose, *key))
         sequence = np.random.SeedSequence(np.asarray(entropy))
-    except (OverflowError, TypeError):  # a part is not a single word
+    except OverflowError, TypeError:  # a part is not a single word
         sequence = np.random.SeedSequence(seed, spawn_key=(int(purpose), *key))
     return np.random.Generator(np.random.SFC64(sequence))
 

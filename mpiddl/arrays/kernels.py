@@ -15,8 +15,6 @@ named `scratch` becomes a register. Keyword arguments are compile-time constants
 decide branches. The function may update arrays in place and return one new array.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache, partial, wraps
 from typing import Any, NamedTuple, TypeVar, cast

@@ -1,7 +1,5 @@
 """Saving on all ranks: each stage succeeds everywhere, or all ranks raise the same error."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol

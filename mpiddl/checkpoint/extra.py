@@ -1,7 +1,5 @@
 """The user's own state in a checkpoint: plain data, random generators and stateful objects."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress

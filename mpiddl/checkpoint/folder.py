@@ -11,8 +11,6 @@ moment leaves one complete checkpoint. A directory kept as a fallback holds its 
 Symbolic links in the folder are read, removed and replaced, but their targets are never changed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Loading on all ranks: choose an intact checkpoint, then restore it on every rank or on none."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -244,7 +242,7 @@ def _with_checkpoint_errors(stage: Callable[[], object], rank: int) -> Callable[
     def run() -> object:
         try:
             return stage()
-        except (CheckpointError, OSError):
+        except CheckpointError, OSError:
             raise
         except Exception as error:
             raise CheckpointError(

@@ -4,8 +4,6 @@ Launchers signal a rank's whole process group, which includes the workers of a d
 must outlive a preemption signal, or the rank fails before it saves.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

@@ -1,7 +1,5 @@
 """Temporary copies of arrays, kept in an unnamed file so that they need no memory."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterator

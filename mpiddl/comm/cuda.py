@@ -38,7 +38,7 @@ def _query() -> bool | None:
             library.MPIX_GPU_query_support(MPIX_GPU_SUPPORT_CUDA, ctypes.pointer(supported))
             return bool(supported.value)
         return bool(library.MPIX_Query_cuda_support())
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
 
 

@@ -10,8 +10,6 @@ Barrier A rank calls MPI_Win_sync, stores the barrier's number in its flag, poll
         alternating sets of flags, proposals and short slots suffice.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Any

@@ -11,8 +11,6 @@ Source  Graham & Shipman, "MPI support for multi-core architectures: optimized s
         collectives", EuroPVM/MPI 2008 (sharded reduction).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, TypeAlias
 

@@ -7,8 +7,6 @@ same round, each with its own payload, uint8 (used,). The architecture chooses t
 algorithm. `capacity` is the maximum payload size in bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, NamedTuple, TypeAlias

@@ -11,8 +11,6 @@ Differs from the paper: if the mask is empty, one random entry is sent, so the i
 is p'. A vector with any non-finite entry, selected or not, is sent as NaN.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, ClassVar
 

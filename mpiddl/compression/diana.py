@@ -14,8 +14,6 @@ but biased estimate h + a q. For a contractive compressor a = 1 and the two coin
 scale (terngrad:shared), a is still the single-rank value, so |v - h|^2 may grow at first.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from mpiddl.arrays import Array

@@ -11,8 +11,6 @@ Quality beta = 1 is plain error feedback. A smaller beta makes the residuals of 
 Differs from the paper: v is the update of one communication round, as in error_feedback.py.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

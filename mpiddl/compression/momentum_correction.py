@@ -19,8 +19,6 @@ C(v) is subtracted from v, so v also keeps the quantization error. Weight decay 
 gradient, and therefore of u. Non-finite vectors bypass u and v (`compressor_state`).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import inf, sqrt
 from typing import ClassVar

@@ -23,7 +23,7 @@ class SparseEntries(NamedTuple):
         indices = self.indices
         return indices.size > 1 and (namespace(indices) is not np or indices[-1] == indices[-2])
 
-    def without_zeros(self, keep_mean_magnitude: bool) -> "SparseEntries":
+    def without_zeros(self, keep_mean_magnitude: bool) -> SparseEntries:
         """Return the nonzero entries, or else the first; the other slots are padding.
 
         Padding has the last index. Its value is zero, or the mean magnitude of the entries.
@@ -44,7 +44,7 @@ class SparseEntries(NamedTuple):
             self.indices[kept], xp.where(slots < count, self.values[kept], padding)
         )
 
-    def without_padding(self) -> "SparseEntries":
+    def without_padding(self) -> SparseEntries:
         """Return the entries with the last one repeated in place of the padding."""
         if not self.may_repeat():
             return self

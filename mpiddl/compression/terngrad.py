@@ -15,8 +15,6 @@ scale; ``each*clip:2.5*terngrad`` is the published method. If the scale is not f
 entry is finite. Digits are all-gathered rather than summed on a server, even with a shared scale.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass, field, replace
 from math import sqrt

@@ -42,7 +42,7 @@ class Meaning(NamedTuple):
     outer: str | None = None  # the outer optimizer of a rung
     ambiguity: str = ""  # names both meanings, if this one lacks a part of the recipe
 
-    def for_training(self) -> "Meaning":
+    def for_training(self) -> Meaning:
         """Return this meaning; ConfigurationError if the recipe of its name could be meant."""
         if self.ambiguity:
             raise ConfigurationError(self.ambiguity)

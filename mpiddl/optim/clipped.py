@@ -11,8 +11,6 @@ one worker with the combined batch. ``clipped:RATE>sgd:1`` clips each worker's g
 which is biased under skewed noise. The model must be in one bucket: use `whole` and servers=1.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

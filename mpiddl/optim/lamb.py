@@ -10,8 +10,6 @@ Differs from the paper: phi, which may bound |w|, is the identity, as in its exp
 is 1 where w or r + decay w is zero. All layers are treated alike, biases too.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

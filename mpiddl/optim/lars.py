@@ -11,8 +11,6 @@ which may follow any schedule. The trust ratio is 1 if its numerator or denomina
 zero-initialized layers can train and no NaN arises. Biases are treated like all other layers.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

@@ -21,8 +21,6 @@ All factors start at t = 0, so a cosine decay overlaps the warm-up. t counts loc
 inner optimizer and communication rounds for the outer one.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, field
 from math import cos, isfinite, pi, prod, sqrt

@@ -9,8 +9,6 @@ Idea    Every few steps a worker sends its losses and counters to rank 0. Every 
 Cost    per probe and worker: two sketches, and one uncounted message of at most 64 KB
 """
 
-from __future__ import annotations
-
 import math
 import time
 import warnings

@@ -20,8 +20,6 @@ Differs from the paper: no master announces each all-reduce, which would cost a 
 bucket. Bytes are counted before compression.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator, Sequence
 from heapq import heappop, heappush
@@ -266,21 +264,21 @@ class _CreditLimited(Exchange):
     def is_round_closed(self, clock: int) -> bool:
         return self.exchange.is_round_closed(clock)
 
-    def pull(self, through_round: int, /) -> Generator[Wait, None, None]:
+    def pull(self, through_round: int, /) -> Generator[Wait]:
         yield self.transfer
         yield from self.exchange.pull(through_round)
 
-    def flush(self) -> Generator[Wait, None, None]:
+    def flush(self) -> Generator[Wait]:
         yield from self.exchange.flush()
 
     def limits_changed(self) -> None:
         self.exchange.limits_changed()
 
-    def drain(self) -> Generator[Wait, None, None]:
+    def drain(self) -> Generator[Wait]:
         yield from self.exchange.drain()
 
     def restart(self) -> None:
         self.exchange.restart()
 
-    def close(self) -> Generator[Wait, None, None]:
+    def close(self) -> Generator[Wait]:
         yield from self.exchange.close()

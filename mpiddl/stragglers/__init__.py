@@ -12,8 +12,6 @@ and in the simulator. There the times only advance the clock; under MPI the work
 while communication progresses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import exp, inf, isfinite

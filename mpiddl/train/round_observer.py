@@ -1,7 +1,5 @@
 """What a run does between two rounds: a checkpoint, a snapshot for the curve, and the callback."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

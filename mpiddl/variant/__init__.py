@@ -14,8 +14,6 @@ spelling.py rewrites what people type in that form, and convergence.py warns of 
 likely to diverge. The step that runs a variant is in mpiddl/core.py.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Any
 

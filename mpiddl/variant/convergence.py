@@ -52,7 +52,7 @@ def warn_if_unlikely_to_learn(variant: Variant, b: int, workers: int, rounds: in
     """Warn of the first risk of `variant` for buckets of up to `b` entries, with its remedy."""
     try:
         risks = _risks(variant, b, workers, rounds)
-    except (ConfigurationError, NotImplementedError):  # the compressor has no constants
+    except ConfigurationError, NotImplementedError:  # the compressor has no constants
         return
 
     if risk := next(filter(None, risks), ""):
@@ -67,7 +67,7 @@ def refuse_default_gamma(variant: Variant, b: int, workers: int) -> None:
         return
     try:
         risk = _gossip_risk(architecture, variant.channel, b, workers // group_size(architecture))
-    except (ConfigurationError, NotImplementedError):  # the compressor has no constants
+    except ConfigurationError, NotImplementedError:  # the compressor has no constants
         return
 
     if risk:

@@ -21,8 +21,6 @@ verdict      the answer
 show         the command, which also shows rules and variants
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -150,7 +150,7 @@ def read_formula(text: str, names: Names) -> sp.Expr:
         return _expression(ast.parse(source, mode="eval").body, names)
     except ConfigurationError as error:
         raise ConfigurationError(f"cannot read {text.strip()!r}: {error}") from None
-    except (SyntaxError, TypeError, RecursionError):  # TypeError: a function's arguments
+    except SyntaxError, TypeError, RecursionError:  # TypeError: a function's arguments
         raise ConfigurationError(
             f"cannot read {text.strip()!r}: expected a formula such as 1/sqrt(nT) + 1/T^(2/3)"
         ) from None

@@ -93,7 +93,7 @@ def _row_of_variant(name: str, workers: int) -> str | None:
     try:
         variant = Variant.parse(EQUAL_VARIANTS[name]) if name in SHIPPED else variant_of(name)[0]
         return table_row(described_algorithm(variant, workers))
-    except (ConfigurationError, NoTheorem):
+    except ConfigurationError, NoTheorem:
         return None
 
 

@@ -214,7 +214,7 @@ class Claim:
         others = sp.ordered(self.independent_of_T)
         return [x**k / value for x in others for k in (_LARGE_POWER, -_LARGE_POWER)]
 
-    def substituted(self, symbol: sp.Expr, value: sp.Expr) -> "Claim | None":
+    def substituted(self, symbol: sp.Expr, value: sp.Expr) -> Claim | None:
         """Return the claim with a value in its formula, if that remains an order."""
         with_gap = self.formula_with_gap
         changed = replace(
@@ -227,7 +227,7 @@ class Claim:
         except ConfigurationError:  # T - 1 has become a difference that is not supported
             return None
 
-    def at_one(self, parameter: sp.Expr) -> "Claim | None":
+    def at_one(self, parameter: sp.Expr) -> Claim | None:
         """Return the claim about the row that lacks a parameter, if the conditions let it be 1."""
         subject = subject_at_one(self.subject, parameter)
         if subject is None or not (changed := self.substituted(parameter, sp.S.One)):

@@ -15,8 +15,6 @@ Many `judge` methods also have a *control*: the same test on a case that must fa
 without error feedback. `require_control_fails` then lets the claim hold only if it does fail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar

@@ -8,8 +8,6 @@ Measured    bytes and messages sent, at every snapshot of every benchmark run, i
 Broken if   either count is off by one byte
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

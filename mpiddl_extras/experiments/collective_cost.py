@@ -10,8 +10,6 @@ Regime      n divides the vector length, so all blocks are equal. Gossip graphs 
 Broken if   there is one extra message, byte or wait
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any

@@ -10,8 +10,6 @@ Rates, upper bounds and exact counts have separate tests, and none substitutes f
 Intervals come from `theory.common.statistics`. Only rank 0 runs these tests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from math import inf, isfinite, nan

@@ -213,7 +213,7 @@ class AutoState:
     link: tuple[float, float, float] | None = None  # once it has been probed
 
     @classmethod
-    def of(cls, settings: LaunchSettings, workers: int) -> "AutoState | None":
+    def of(cls, settings: LaunchSettings, workers: int) -> AutoState | None:
         """Return the state before the first step, or None if `settings` name another variant."""
         return None if settings.plan is None else cls(workers, settings.plan, settings.local_steps)
 

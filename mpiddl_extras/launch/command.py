@@ -148,7 +148,7 @@ def main(argv: Sequence[str]) -> int:
     return 0
 
 
-def _set_environment(workers: "MPI.Intracomm") -> None:
+def _set_environment(workers: MPI.Intracomm) -> None:
     """Set torchrun's variables. Nothing listens at the address; frameworks only require one."""
     from mpi4py import MPI
 

@@ -55,7 +55,7 @@ _model_numbers = count(1)  # of those that write files
 class ReducerStub(internals.NoOpReducer):
     """Stands in for the reducer of `ddp`. A copy of a DDP object has no `session`."""
 
-    def __init__(self, ddp: DistributedDataParallel, manager: "SessionManager") -> None:
+    def __init__(self, ddp: DistributedDataParallel, manager: SessionManager) -> None:
         self.manager = manager
         self.parameters = {id(tensor) for tensor in ddp.module.parameters() if tensor.requires_grad}
         self.session: DDPSession | None = None

@@ -17,7 +17,7 @@ ANY_SITE = 0  # stands for the place of a pass where no step can be skipped alon
 class _Graph:
     """A hook on the outputs of one forward pass, which lives as long as their autograd graph."""
 
-    def __init__(self, on_backward: Callable[["_Graph"], None]) -> None:
+    def __init__(self, on_backward: Callable[[_Graph], None]) -> None:
         self.on_backward = on_backward
 
     def __call__(self, gradients: object) -> None:

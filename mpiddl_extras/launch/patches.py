@@ -37,8 +37,6 @@ The exit code is 2 if several workers trained without a DDP object although a va
 if a wrapped model was trained but nothing was exchanged.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from datetime import timedelta

@@ -19,7 +19,7 @@ class LaunchSettings(NamedTuple):
     local_steps: bool = False  # whether `auto` may choose them
     form: str | None = None  # of a name in forms.py, as a loaded state has it
 
-    def for_model(self, number: int, is_writer: bool) -> "LaunchSettings":
+    def for_model(self, number: int, is_writer: bool) -> LaunchSettings:
         """Return the settings with a suffix in the files of later models and of other groups."""
         suffix = ""
         if number > 1:

@@ -52,7 +52,7 @@ class Status(NamedTuple):
     place: str
     position: Position | None  # in the model that owns the channel
 
-    def waits_for(self, other: "Status") -> bool:
+    def waits_for(self, other: Status) -> bool:
         """Return whether this wait cannot end before that of `other`."""
         return other.entered.get(self.channel, inf) < self.needed
 

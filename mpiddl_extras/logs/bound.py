@@ -81,7 +81,7 @@ def evaluate(expression: sp.Expr, values: Mapping[str, float]) -> float:
         return min(evaluate(argument, values) for argument in expression.args)
     try:
         value = _compiled(expression)(values)
-    except (ZeroDivisionError, TypeError):  # TypeError: the value is complex
+    except ZeroDivisionError, TypeError:  # TypeError: the value is complex
         return math.inf
     return math.inf if math.isnan(value) else value
 

@@ -1,7 +1,5 @@
 """The commands ask and check. Each imports its slow modules when it runs."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

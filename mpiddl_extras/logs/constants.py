@@ -60,7 +60,7 @@ def number(text: str) -> float:
     top, slash, bottom = text.replace("\u2212", "-").removesuffix("%").partition("/")
     try:
         return float(top) / (float(bottom) if slash else 1) / (100 if text.endswith("%") else 1)
-    except (ValueError, ZeroDivisionError):
+    except ValueError, ZeroDivisionError:
         raise InputError(f"{text!r} is not a number. Write 0.01, 1e-2, 1/100 or 1%") from None
 
 

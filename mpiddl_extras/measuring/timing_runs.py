@@ -1,7 +1,5 @@
 """Time the steps of variants on a model whose gradients take a given time."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 

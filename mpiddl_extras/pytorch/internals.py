@@ -255,7 +255,7 @@ def work_class() -> Any:
     return type("Work", (torch.distributed.Work,), {"_source_rank": lambda self: self.source})
 
 
-def completed_work(result: list[Tensor]) -> "torch.distributed.Work":
+def completed_work(result: list[Tensor]) -> torch.distributed.Work:
     """Return the handle of a collective that has finished with the tensors `result`."""
     future: torch.futures.Future[list[Tensor]] = torch.futures.Future()
     future.set_result(result)

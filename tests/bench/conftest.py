@@ -1,7 +1,5 @@
 """Runs jobs in the simulator in one process, as `JobRunner` does on all ranks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import pytest

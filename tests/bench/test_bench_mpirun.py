@@ -1,7 +1,5 @@
 """The bench command line under MPI: exit codes, output from one rank, and the files of --full."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

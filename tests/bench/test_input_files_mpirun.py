@@ -1,7 +1,5 @@
 """Files that only rank 0 has, and users' names in the output."""
 
-from __future__ import annotations
-
 import csv
 import html
 from xml.etree import ElementTree

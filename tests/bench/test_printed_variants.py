@@ -1,7 +1,5 @@
 """`--variant` accepts what the bench prints as a variant, with the same meaning."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

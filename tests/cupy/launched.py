@@ -4,8 +4,6 @@ As under Lightning, a model is wrapped on one stream and trained on another. Nei
 stream, so any work there has escaped the caller's.
 """
 
-from __future__ import annotations
-
 import copy
 import sys
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ writes as many bytes as the model has. Each array of a kernel counts once and in
 indexed, and a copy counts twice. PyTorch's own work and memory are not counted.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import re

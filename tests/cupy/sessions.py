@@ -1,7 +1,5 @@
 """Streams and reported times of `Trainer` and `run` on two ranks; test_sessions.py starts it."""
 
-from __future__ import annotations
-
 import csv
 import sys
 import time

@@ -1,7 +1,5 @@
 """The bench with ``--device cuda``."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """The fused kernels compile and compute what NumPy does, and the fake device is true to CuPy."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import cupy

@@ -1,7 +1,5 @@
 """The emulator computes what NumPy does, and exposes the mistakes that a GPU would."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import cupy

@@ -1,7 +1,5 @@
 """CuPy arrays in MPI messages, in a Trainer and its checkpoints, and through DLPack."""
 
-from __future__ import annotations
-
 import runpy
 import sys
 from contextlib import nullcontext

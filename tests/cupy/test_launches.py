@@ -1,7 +1,5 @@
 """Launches, host synchronizations and uploads for 25 million entries; ``-s`` prints them."""
 
-from __future__ import annotations
-
 import cupy
 import numpy as np
 import pytest

@@ -1,7 +1,5 @@
 """The reference programs compute the same models on CuPy, because they wait for the stream."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

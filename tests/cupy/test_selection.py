@@ -1,7 +1,5 @@
 """The choice of GPU and stream, and the errors without a driver or a GPU."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

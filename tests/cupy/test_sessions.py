@@ -1,7 +1,5 @@
 """Streams, times, memory and work per round, in the user's own loop and under ``launch``."""
 
-from __future__ import annotations
-
 import json
 import re
 from importlib.util import find_spec

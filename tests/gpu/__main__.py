@@ -1,7 +1,5 @@
 """``make gpu-check``: run the tests that need a GPU, or exit with code 2 if there is none."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

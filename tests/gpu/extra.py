@@ -1,7 +1,5 @@
 """Print the extra whose CuPy fits the installed PyTorch or, without a CUDA build, the driver."""
 
-from __future__ import annotations
-
 import ctypes
 from importlib.util import find_spec
 

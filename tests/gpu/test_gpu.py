@@ -1,7 +1,5 @@
 """NumPy against CuPy on a GPU, real or emulated; skipped without one."""
 
-from __future__ import annotations
-
 import os
 
 import numpy as np

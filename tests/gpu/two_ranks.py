@@ -1,7 +1,5 @@
 """Compare collectives and training with NumPy on two MPI ranks, and time an all-reduce."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from tempfile import TemporaryDirectory

@@ -1,7 +1,5 @@
 """Helpers that compare MPI runs with simulations on rank 0."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -6,8 +6,6 @@ fails; one that fails on some prints their traces and ends the job, as the other
 them for ever. A skip must be decided alike on all ranks.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

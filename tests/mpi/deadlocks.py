@@ -1,7 +1,5 @@
 """Provoke deadlocks without waiting long, and without ending the tests' job."""
 
-from __future__ import annotations
-
 import threading
 
 import mpiddl

@@ -1,7 +1,5 @@
 """The data and the extra state of loops that resume on another number of ranks."""
 
-from __future__ import annotations
-
 import numpy as np
 
 DATA = np.random.default_rng(0).normal(size=(16, 6, 5))  # six samples per step

@@ -1,7 +1,5 @@
 """Small runs with parameter servers, fitted to the number of ranks."""
 
-from __future__ import annotations
-
 import pytest
 
 from mpiddl.problems import problem

@@ -1,7 +1,5 @@
 """Compare an all-reduce under MPI with the simulator's, in its result and its traffic."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 import numpy as np

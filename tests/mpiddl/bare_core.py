@@ -1,7 +1,5 @@
 """Open and drive a `Core` in the simulator, without `Trainer` or `run`."""
 
-from __future__ import annotations
-
 import numpy as np
 
 import mpiddl

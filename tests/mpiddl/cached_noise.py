@@ -1,7 +1,5 @@
 """A problem with cached noise, for many runs that differ only in delivery order."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from mpiddl.problems import Problem, problem

@@ -1,7 +1,5 @@
 """Small runs under many delivery orders, and the invariants of their event logs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import contextmanager
 from functools import cache

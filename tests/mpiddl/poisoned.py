@@ -1,7 +1,5 @@
 """A problem that makes a run diverge at a known step."""
 
-from __future__ import annotations
-
 
 class Poisoned:
     """A problem whose worker 1 produces a NaN or an infinity in one entry at step 5."""

@@ -1,7 +1,5 @@
 """The parts of the papers' recursions in plain NumPy, and the simulated models to compare with."""
 
-from __future__ import annotations
-
 from math import ceil
 
 import numpy as np

@@ -3,8 +3,6 @@
 Layers, buckets, shards and payloads have odd sizes here, so what follows them has an odd offset.
 """
 
-from __future__ import annotations
-
 import pytest
 
 import mpiddl

@@ -1,7 +1,5 @@
 """All twelve taxonomy cells under random delivery orders, and their limiting cases."""
 
-from __future__ import annotations
-
 from functools import cache
 from math import inf
 

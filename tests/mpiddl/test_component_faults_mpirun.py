@@ -1,7 +1,5 @@
 """Faults in one component on one rank: servers, asynchronous workers, graphs and MPI."""
 
-from __future__ import annotations
-
 import textwrap
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Under any delivery order, runs do not deadlock and their invariants hold."""
 
-from __future__ import annotations
-
 from itertools import cycle, pairwise
 
 import numpy as np

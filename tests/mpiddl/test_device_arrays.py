@@ -1,7 +1,5 @@
 """Collectives and compressors keep device arrays on the device."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

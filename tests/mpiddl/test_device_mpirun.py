@@ -1,7 +1,5 @@
 """``--device cuda`` without a GPU, and PyTorch on the fake device."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.launcher import launch

@@ -1,7 +1,5 @@
 """Training on device arrays needs no host access and gives identical results."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

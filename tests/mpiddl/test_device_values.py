@@ -1,7 +1,5 @@
 """Problems, device selection and device random numbers, on the fake device."""
 
-from __future__ import annotations
-
 import sys
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Device detection, rejection of mixed devices, and strictness of the fake device."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """A fault on any rank terminates all ranks. Each test launches its own job."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import textwrap

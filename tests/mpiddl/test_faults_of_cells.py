@@ -1,7 +1,5 @@
 """Edge cases of all cells: uneven shards, rank counts, stragglers, NaN, bad graphs and specs."""
 
-from __future__ import annotations
-
 import re
 import warnings
 from dataclasses import fields, is_dataclass

@@ -1,7 +1,5 @@
 """Synchronization modes and architectures under MPI when a rank fails, pauses or differs."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Validation of a run, and the signature that ranks compare."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from types import SimpleNamespace

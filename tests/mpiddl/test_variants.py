@@ -4,8 +4,6 @@ The recursions are the papers' update rules on the matrix X (n, d) of all models
 the problems' gradients with the library.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The catalogue of `tests.mutants` is complete and current, and only failed checks are catches."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -127,7 +127,7 @@ class Key(NamedTuple):
     seed: str
 
     @classmethod
-    def of(cls, variant: Variant, setup: Setup, seed: int) -> "Key":
+    def of(cls, variant: Variant, setup: Setup, seed: int) -> Key:
         """Return the key of a run."""
         checksum = zlib.crc32(repr(setup).encode())
         return cls(f"{setup.name}-{checksum:08x}", str(variant), str(seed))

@@ -10,8 +10,6 @@ In the code, m (k, d) and c (k, d, d) are the means and covariances of x. The ou
 are z = B x, with the loss phi(z); `design` stacks the matrices B of each worker's rows.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple
 

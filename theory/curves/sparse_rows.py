@@ -4,8 +4,6 @@ That value is 0 in a sparse file, and another number once its columns are standa
 table is kept as A = D + 1 c', with a sparse matrix D and one row c of the common values.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

@@ -12,7 +12,7 @@ from theory.curves.objective import Objective
 from theory.curves.optimizers import OptimizerState
 
 ALL = slice(None)
-UpdateRule: TypeAlias = Generator[None, None, None]
+UpdateRule: TypeAlias = Generator[None]
 """An update rule for one block. It yields while it needs something that is not yet computed."""
 Observer: TypeAlias = Callable[[int, Array, Array], None]
 """Called with the step, the models and the gradients (n, S, d) of a synchronous algorithm."""

@@ -8,8 +8,6 @@ F = E f(v_t) - f*. A *form* is a linear combination of atoms with sympy coeffici
 states that a form is >= 0 (or = 0).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar

@@ -64,7 +64,7 @@ class ExponentialTerm(NamedTuple):
     steps: sp.Expr
 
     @property
-    def parts(self) -> list["ExponentialTerm"]:
+    def parts(self) -> list[ExponentialTerm]:
         """Terms in monomials whose sum has the same order; that with the most steps dominates."""
         ratio = sp.cancel(self.factor / self.steps)
         return [ExponentialTerm(ratio * x, x) for x in sp.Add.make_args(self.steps)]
@@ -119,7 +119,7 @@ def _monomial(total: sp.Expr) -> sp.Expr | None:
         corners = {corner: log_value(corner) for corner in product((0, 9), repeat=len(variables))}
         top = corners[(9,) * len(variables)]
         sixths = [round(6 * (log_value(9 + (x == y) for y in variables) - top)) for x in variables]
-    except (ValueError, TypeError, ZeroDivisionError):  # not positive everywhere
+    except ValueError, TypeError, ZeroDivisionError:  # not positive everywhere
         return None
 
     # The ratio of the sum to the monomial may vary by two decades over the corners.

@@ -5,8 +5,6 @@ gradient t is taken at y_t = x_0 - gam sum_l a_tl g_l, where gam = lr / n. The c
 only on the arrival order. The weight pi_t is the coefficient of g_t in the final mean model.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from functools import cached_property
 from math import sqrt

@@ -147,7 +147,7 @@ def _terms(use: _Use, runs: Sequence[SimulatedRun]) -> Array | None:
             runs = runs[:2]  # the claim is 0 >= 0, as for a delay in a recursion without one
         evaluators = (Evaluator(use.setting, use.facts, run) for run in runs)
         atoms = np.array([np.broadcast_arrays(*map(ev, form)) for ev in evaluators])
-    except (ProofError, KeyError, ValueError, NotImplementedError):
+    except ProofError, KeyError, ValueError, NotImplementedError:
         return None  # this recursion lacks one of its names or constants
 
     terms = np.array([c * atoms[:, index] for index, c in enumerate(coefficients)])

@@ -82,7 +82,7 @@ def probe_ranks() -> list[RankInfo]:
         return _gather_facts(comm)
 
 
-def _gather_facts(comm: "MPICommunicator") -> list[RankInfo]:
+def _gather_facts(comm: MPICommunicator) -> list[RankInfo]:
     node = comm.node()
     facts = replace(
         probe_process(),

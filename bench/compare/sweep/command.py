@@ -1,7 +1,5 @@
 """The sequence of a sweep, on all ranks: tune, repeat with more seeds, report on rank 0."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable, Hashable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The plots of a sweep. Each figure has one row of panels per problem and sharding."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import cycle

@@ -222,7 +222,7 @@ class SweptProblem:
     Only one `inner` exists at a time. Planning and reporting need just what `__init__` keeps.
     """
 
-    _built: ClassVar[dict["SweptProblem", Problem]] = {}
+    _built: ClassVar[dict[SweptProblem, Problem]] = {}
     optimum = None  # the distance to it is not reported
 
     def __init__(self, factory: ProblemFactory, sharding: str, workers: int, seed: int) -> None:

@@ -20,7 +20,7 @@ def _rate(registry: Registry[Any], text: str) -> tuple[float, str]:
         default = registry.parameters(text.partition(":")[0])["rate"].default
         base, at, schedule = str(registry.given_options(text).get("rate", default)).partition("@")
         return float(base), at + schedule
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise ConfigurationError(
             f"--scales cannot vary the step size of {text}: give it an argument such as rate=0.1"
         ) from None

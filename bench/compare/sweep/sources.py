@@ -45,7 +45,7 @@ def _source_files(name: str) -> list[Path]:
     """Return the file of a module, or those of a package; none if there is no such module."""
     try:
         spec = find_spec(name)
-    except (ValueError, ModuleNotFoundError):  # made at run time, or of a missing package
+    except ValueError, ModuleNotFoundError:  # made at run time, or of a missing package
         return []
     if spec is None:
         return []
@@ -60,7 +60,7 @@ def _imported_packages(file: Path) -> Iterator[str]:
     """Yield the top-level name of each absolute import in `file`, also inside its functions."""
     try:
         tree = ast.parse(file.read_bytes())
-    except (SyntaxError, ValueError):  # such as a compiled extension
+    except SyntaxError, ValueError:  # such as a compiled extension
         return
 
     for node in ast.walk(tree):

@@ -168,7 +168,7 @@ class RunStore:
                     runs.append(run)
                 else:
                     self.damaged.add(path.name)
-            except (OSError, ValueError, KeyError, ConfigurationError):
+            except OSError, ValueError, KeyError, ConfigurationError:
                 self.damaged.add(path.name)
         return upgrade(runs)
 

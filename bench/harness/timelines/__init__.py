@@ -4,8 +4,6 @@ model.py defines the runs, bars.py records their events and converts them to bar
 `bench.report.timelines` draws them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Measure the rates of users' variants. Rank 0 plans, prints and saves; all ranks simulate."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import asdict
 from functools import partial

@@ -1,7 +1,5 @@
 """The measured rates of a user's variant: their record, and its table and sentences."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction

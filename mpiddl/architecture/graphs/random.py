@@ -22,8 +22,6 @@ Source  Steger & Wormald, "Generating random regular graphs quickly", Combin. Pr
         (1 + 2 sqrt(D - 1)) / (1 + D) for large n.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import count

@@ -6,8 +6,6 @@ The weights and the bias are separate arrays. They give large and tiny messages,
 benefit of tensor fusion. The input a may have any number of leading axes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 

@@ -19,8 +19,6 @@ Notation
         U (p, 4 p): the recurrent weights
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

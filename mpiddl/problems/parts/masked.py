@@ -3,8 +3,6 @@
 a = (characters, positions)      z = F(characters) at these positions      gradient elsewhere: 0
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -10,8 +10,6 @@ workers with b samples each would no longer match one worker with n b. Its runni
 also be per-worker state outside x.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import numpy as np

@@ -9,8 +9,6 @@ Backward pass
 Attention needs them because it does not otherwise depend on the order of its inputs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import numpy as np

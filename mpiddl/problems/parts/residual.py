@@ -4,8 +4,6 @@ Source  K. He, X. Zhang, S. Ren, J. Sun, "Deep residual learning for image recog
         arXiv:1512.03385
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -10,8 +10,6 @@ E is needed first and its gradient is ready last, although its first term is com
 schedule can therefore overlap its message with the backward pass.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -189,7 +189,7 @@ class Table:
         name = self.name(column)
         return name if self.header.count(name) == 1 else str(column + 1)
 
-    def subset(self, rows: Array) -> "Table":
+    def subset(self, rows: Array) -> Table:
         """Return the table with only the rows of a mask; ConfigurationError if there are none."""
         if not rows.any():
             cause = "the run has steps but no values"

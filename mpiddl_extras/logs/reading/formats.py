@@ -481,7 +481,7 @@ def _json_records(path: Path, text: str, notices: list[str]) -> Iterator[Record]
         for (number, line), is_comment in iter_lines(path, text, MAX_ROWS):
             try:
                 row = decode(re.sub(r",\s*\}$", "}", line.rstrip(", \t")))
-            except (ValueError, RecursionError):  # such as a line that a crash cut off
+            except ValueError, RecursionError:  # such as a line that a crash cut off
                 if not is_comment:
                     skipped.append(number)
                 continue

@@ -99,7 +99,7 @@ class Log:
     costs: dict[str, list[LoggedSeries]] = field(default_factory=dict)
     report: list[tuple[str, str]] = field(default_factory=list)
     objection: Finding | None = None
-    alternatives: dict[Reading, Callable[[], "Log"]] = field(default_factory=dict, repr=False)
+    alternatives: dict[Reading, Callable[[], Log]] = field(default_factory=dict, repr=False)
     has_converted_steps: bool = False
     step_factors: tuple[float, float] = (1, 1)
 

@@ -10,8 +10,6 @@ Groups  One rank per host; all ranks of the first two hosts; all ranks. Emulated
         so the last group is checked only on long vectors, where the links are the bottleneck.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple

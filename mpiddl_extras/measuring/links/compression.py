@@ -5,8 +5,6 @@ The `compressors` command predicts each compressor's break-even bandwidth. No li
 measured bandwidth is within a factor `MARGIN` of it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING

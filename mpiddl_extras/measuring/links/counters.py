@@ -5,8 +5,6 @@ interfaces transmit in the same period, excluding packet headers. Where
 host_formulas.py covers an exchange, it should give the mean of these over hosts.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Iterator
 from pathlib import Path

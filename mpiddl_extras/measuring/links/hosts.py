@@ -1,7 +1,5 @@
 """The placement of ranks on hosts."""
 
-from __future__ import annotations
-
 import platform
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -5,8 +5,6 @@ hosts, and each host all-gathers the shards. So it sends the fewest bytes possib
 and pays for the sums and copies that every all-reduce needs. It uses none of the library's code.
 """
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING
 

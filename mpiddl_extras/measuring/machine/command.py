@@ -80,7 +80,7 @@ def schedule_arguments(backward: str, ranks: int, measured: MachineCosts) -> str
     return f"{backward},alpha={alpha:.1e},beta={beta:.1e}"
 
 
-def _print_table(console: "Console", model: Problem, timings: LayerTimes) -> None:
+def _print_table(console: Console, model: Problem, timings: LayerTimes) -> None:
     from rich.text import Text  # rank 0 only
 
     from bench.output.tables import plain_table, print_table

@@ -1,7 +1,5 @@
 """The mpiddl side of the comparison: `mpiddl.run` with all gradients in one bucket."""
 
-from __future__ import annotations
-
 from math import nan
 from typing import TYPE_CHECKING, Any
 

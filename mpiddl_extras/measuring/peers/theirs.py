@@ -1,7 +1,5 @@
 """The PyTorch side of the comparison: DistributedDataParallel over Gloo on the MPI ranks."""
 
-from __future__ import annotations
-
 import os
 import socket
 import tempfile

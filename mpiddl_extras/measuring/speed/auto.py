@@ -5,8 +5,6 @@ baseline is MPI_Allreduce(x, y), which only sums. Zero-copy has a different cont
 lives in shared memory and the result is read-only (`SharedGradient`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Drive the exchange of one bucket as `mpiddl.train` does, without computing gradients."""
 
-from __future__ import annotations
-
 import warnings
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ These rows have no limits; auto.py has those of `allreduce:auto`. The second bas
 MPI_Iallreduce, driven by the same progress engine as mpiddl's collectives.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -4,8 +4,6 @@ Each rank has a fixed random gradient, and both sides must end at the same model
 arrays that a side allocates, with its model but without the caller's gradient and MPI's buffers.
 """
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Callable, Iterator
 from functools import partial

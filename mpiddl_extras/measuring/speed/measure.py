@@ -1,7 +1,5 @@
 """Benchmark results and their limits."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

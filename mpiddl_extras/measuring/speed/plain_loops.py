@@ -18,14 +18,14 @@ if TYPE_CHECKING:
 STEP_SIZE = 0.01
 
 
-def _wait(requests: list["MPI.Request"]) -> None:
+def _wait(requests: list[MPI.Request]) -> None:
     """Wait like MPI's Waitall, but leave a shared core to the ranks that have work."""
     for request in requests:
         while not request.Test():
             yield_cpu()
 
 
-def allreduce_loop(world: "MPI.Intracomm", x: Array, g: Array) -> Iterator[None]:
+def allreduce_loop(world: MPI.Intracomm, x: Array, g: Array) -> Iterator[None]:
     """Sum the gradients with MPI's all-reduce; every rank updates the whole model."""
     total = np.empty_like(x)
     while True:
@@ -35,7 +35,7 @@ def allreduce_loop(world: "MPI.Intracomm", x: Array, g: Array) -> Iterator[None]
         yield
 
 
-def sharded_loop(world: "MPI.Intracomm", x: Array, g: Array) -> Iterator[None]:
+def sharded_loop(world: MPI.Intracomm, x: Array, g: Array) -> Iterator[None]:
     """Each rank sums one shard of the gradients, updates that shard and sends it to the others."""
     rank = world.rank
     others = [(rank + offset) % world.size for offset in range(1, world.size)]
@@ -58,7 +58,7 @@ def sharded_loop(world: "MPI.Intracomm", x: Array, g: Array) -> Iterator[None]:
         yield
 
 
-def gossip_loop(world: "MPI.Intracomm", x: Array, g: Array) -> Iterator[None]:
+def gossip_loop(world: MPI.Intracomm, x: Array, g: Array) -> Iterator[None]:
     """Take a step, then average the model with those of the neighbours on a ring."""
     left = (world.rank - 1) % world.size
     right = (world.rank + 1) % world.size

@@ -4,8 +4,6 @@ The bare loop computes the same gradients, calls MPI_Allreduce and updates the m
 exclude set-up and the evaluation of the loss, and both runs must end at the same model.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The error of the cost model of `advise` on published measurements."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from textwrap import fill
 from typing import TYPE_CHECKING

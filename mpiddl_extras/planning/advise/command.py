@@ -1,7 +1,5 @@
 """The `advise` command: load the cluster and the model, and report on rank 0."""
 
-from __future__ import annotations
-
 import re
 import sys
 from dataclasses import replace

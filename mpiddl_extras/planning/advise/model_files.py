@@ -1,7 +1,5 @@
 """A user's model: a CSV or JSON list of layers, as described in docs/files.md."""
 
-from __future__ import annotations
-
 from math import prod
 from pathlib import Path
 

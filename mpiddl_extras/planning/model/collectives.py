@@ -12,8 +12,6 @@ With one GPU per node, no congestion and equal blocks, the times equal those of
 `theory.communication.cost`. The double tree is accurate to one or two pipeline steps.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from math import isqrt
 

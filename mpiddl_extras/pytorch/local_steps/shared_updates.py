@@ -43,7 +43,7 @@ class Sample(NamedTuple):
     gradient: Tensor | None
 
     @classmethod
-    def of(cls, parameter: Tensor, before: Tensor) -> "Sample":
+    def of(cls, parameter: Tensor, before: Tensor) -> Sample:
         """Return the sample of `parameter`, which has stepped from the weights `before`."""
         size = parameter.numel()
         indices = torch.linspace(0, size - 1, min(size, SAMPLE_SIZE), dtype=torch.float64).long()
@@ -64,7 +64,7 @@ class Sample(NamedTuple):
         """What the step added."""
         return self.after.double() - self.before.double()
 
-    def moved_like(self, other: "Sample") -> bool:
+    def moved_like(self, other: Sample) -> bool:
         """Return whether both have the same new weights, or the same update."""
         if torch.equal(self.after, other.after):
             return True

@@ -197,7 +197,7 @@ class ModuleCopy:
 
     def backward(
         self, loss: Any, thread: Executor | None, done: Callable[[], object] = lambda: None
-    ) -> Generator[int, None, None]:
+    ) -> Generator[int]:
         """Differentiate `loss`, in `thread` if any; yield each layer when its gradient is final.
 
         `done` is called as soon as the backward pass ends.

@@ -470,7 +470,7 @@ class TorchProblem(SampledProblem):
             copy.combined.eval()
             try:
                 self._batch_loss(copy, self._indices[: self._loader.batch_size - 1])
-            except (RuntimeError, ValueError, IndexError, AssertionError):
+            except RuntimeError, ValueError, IndexError, AssertionError:
                 return True
             finally:
                 copy.release()

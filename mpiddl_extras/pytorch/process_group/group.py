@@ -1,7 +1,5 @@
 """The process group and its collectives."""
 
-from __future__ import annotations
-
 import weakref
 from collections import Counter
 from collections.abc import Callable, Sequence

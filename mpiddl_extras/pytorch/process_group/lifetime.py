@@ -1,7 +1,5 @@
 """Create the process groups, free them, and leave them when the script ends or fails."""
 
-from __future__ import annotations
-
 import atexit
 import sys
 from collections import Counter

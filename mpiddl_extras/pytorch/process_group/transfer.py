@@ -1,7 +1,5 @@
 """Tensors as MPI buffers, and point-to-point messages in flight."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any, Protocol
 

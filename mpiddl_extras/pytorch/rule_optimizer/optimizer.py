@@ -48,7 +48,7 @@ WRONG_POINT = (
 )
 
 # By the id of the model. The hook holds no optimizer, so a model can be copied and pickled.
-_optimizers: dict[int, "RuleOptimizer"] = {}
+_optimizers: dict[int, RuleOptimizer] = {}
 
 
 @torch.compiler.disable  # type: ignore[untyped-decorator]

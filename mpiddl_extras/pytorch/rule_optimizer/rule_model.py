@@ -92,7 +92,7 @@ class GradientOrigins:
 class RuleModel:
     """The trainable parameters of `module` in one vector (d,); tied ones count once."""
 
-    def __init__(self, module: nn.Module, comm: "MPICommunicator") -> None:
+    def __init__(self, module: nn.Module, comm: MPICommunicator) -> None:
         if not isinstance(module, nn.Module):
             raise ConfigurationError(
                 f"expected a torch.nn.Module, got {type(module).__name__}: pass the model itself"

@@ -1,7 +1,5 @@
 """The task of a diagonal quadratic whose gradients have additive Gaussian noise."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from functools import cached_property
 

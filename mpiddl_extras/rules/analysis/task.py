@@ -5,8 +5,6 @@
 Shapes: n workers, S runs, d = p C parameters for p features and C outputs, and m rows in a shard.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from copy import copy
 from dataclasses import dataclass, replace

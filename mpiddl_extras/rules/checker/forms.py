@@ -14,8 +14,6 @@ A quadratic form may also hold unknown non-negative numbers, such as f(x) - f*. 
 if it were the square of an unknown in a third part, NUMBER.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from fractions import Fraction
 from typing import NamedTuple, Self, TypeVar

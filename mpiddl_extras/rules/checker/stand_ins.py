@@ -4,8 +4,6 @@ Each allows only the uses from which a statement about many step sizes, or about
 follows. Any other use raises an exception. Trying some values would prove nothing about the others.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable
 from numbers import Real

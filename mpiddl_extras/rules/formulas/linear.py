@@ -1,7 +1,5 @@
 """Sparse linear forms, and Gaussian elimination for the stationary point of a linear recursion."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Mapping
 from typing import Any, NamedTuple
 

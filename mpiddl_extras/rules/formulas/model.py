@@ -4,8 +4,6 @@ The rule is first traced with numbers. Each number is then replaced by a symbol,
 the trace is the same. `Model.round` gives the result, from which `moments` builds its equations.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 from collections.abc import Collection, Iterator, Mapping

@@ -9,8 +9,6 @@ Unequal curvatures h_i add mean(h_i deviation_i) to the mean gradient. A vector'
 effect on its expected mean, to first order in c = mean(h_i b_i).
 """
 
-from __future__ import annotations
-
 import operator
 from collections import defaultdict
 from collections.abc import Callable, Iterable

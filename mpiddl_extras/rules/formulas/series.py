@@ -7,8 +7,6 @@ No finite number of coefficients shows that a series is zero. So each series als
 at one random point, modulo a large prime, which decides this (the Schwartz-Zippel test).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The result of `mpiddl.prove_rule` as a value, and its forms for the terminal and for Jupyter."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -169,6 +167,6 @@ def limit_on_quadratics(rule: Rule, workers: int, curvature: float) -> float | N
         common = model.point | {h: sp.Rational(str(curvature))}
         points = [common | mode for mode in model.spectrum.modes]
         limit = min(search_limit(model.round(point), point) for point in points)
-    except (NoFormulaError, NotTraceable):
+    except NoFormulaError, NotTraceable:
         return None
     return limit if limit < inf else None

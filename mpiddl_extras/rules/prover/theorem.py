@@ -12,8 +12,6 @@ fact about the mean of compression errors is then left out, and strongly convex 
 constants of the noise too. So only the rule's own factors and samples can still depend on n.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -38,8 +38,6 @@ trace, the formulas and the curve; the largest step, the floor, the bias and the
 the command, the proof. A rule that compresses and has no trace needs more than the default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

@@ -77,7 +77,7 @@ def options_of(function: RuleFunction) -> dict[str, object]:
     """Return the values of a rule's parameters that follow lr."""
     try:
         parameters = [*signature(function).parameters.values()][3:]
-    except (TypeError, ValueError):  # it is no rule, which its first run will say
+    except TypeError, ValueError:  # it is no rule, which its first run will say
         return {}
     variadic = Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD
     return {option.name: option.default for option in parameters if option.kind not in variadic}

@@ -232,7 +232,7 @@ class Cost(NamedTuple):
     total: float  # of the whole run
 
     @classmethod
-    def of(cls, curves: Curves, spent: Array, target: float) -> "Cost":
+    def of(cls, curves: Curves, spent: Array, target: float) -> Cost:
         """Return the cost in terms of `spent` (runs, points), such as steps or bytes."""
         runs = len(spent)
         counts = np.random.default_rng(0).multinomial(runs, [1 / runs] * runs, RESAMPLES)
@@ -250,11 +250,11 @@ class Cost(NamedTuple):
         low, high = np.quantile(self.samples, QUANTILES, method="nearest")
         return float(low), float(high)
 
-    def beats(self, other: "Cost") -> bool:
+    def beats(self, other: Cost) -> bool:
         """Return whether this cost is lower, beyond the noise and the search's resolution."""
         return bool(_mostly(TIE * self.samples < np.minimum(other.samples, other.total)))
 
-    def ties(self, other: "Cost") -> bool:
+    def ties(self, other: Cost) -> bool:
         """Return whether both reach the target, and neither beats the other."""
         return max(self.value, other.value) < inf and not (self.beats(other) or other.beats(self))
 

@@ -1,7 +1,5 @@
 """A variant's measured and predicted curves as a value, computed in one process."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from math import nan

@@ -17,8 +17,6 @@ small alpha gives each worker few classes, and very unequal shards. A worker tha
 one from the largest shard. A regression has no classes, and is refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The figure of a comparison, made for print: a curve is told by its marker, also in grey."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from io import BytesIO

@@ -166,5 +166,5 @@ def _looks_like_rule(function: RuleFunction) -> bool:
 def _takes_three_arguments(function: RuleFunction) -> bool:
     try:
         return len(signature(function).bind_partial("worker", "state", "lr").arguments) == 3
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False

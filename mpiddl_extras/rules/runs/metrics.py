@@ -99,7 +99,7 @@ class Metric:
     def _has_full_gradient(self) -> bool:
         try:
             self._problem.full_gradient(self._problem.start())
-        except (AttributeError, NotImplementedError):
+        except AttributeError, NotImplementedError:
             return False
         return True
 

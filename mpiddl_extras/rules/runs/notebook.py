@@ -1,7 +1,5 @@
 """Figures and tables for a notebook, which lacks the report's style sheet."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterable, Sequence
 from functools import partial

@@ -220,7 +220,7 @@ class PairedRuns:
             if tosses_coins and not task.exact:  # its branches would use up each other's batches
                 return None
             traffic = self._check(rounds)
-        except (NotTraceable, ConfigurationError):
+        except NotTraceable, ConfigurationError:
             return None
 
         programs = {branch.program for branches in rounds for branch in branches}

@@ -1,7 +1,5 @@
 """A comparison of rules as a value: its rows, its table, its curves and its files."""
 
-from __future__ import annotations
-
 import csv
 from base64 import b64encode
 from collections.abc import Mapping, Sequence

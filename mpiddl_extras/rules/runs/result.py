@@ -1,7 +1,5 @@
 """The analysis of a rule as a value."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from functools import partial

@@ -71,7 +71,7 @@ class Curves(NamedTuple):
     compressors: tuple[str, ...] = ()  # of its messages
     gossips: bool = False
 
-    def repeats(self, other: "Curves") -> bool:
+    def repeats(self, other: Curves) -> bool:
         """Return whether two direct runs show that nothing is random."""
         if self.final_models is None or not np.isfinite(self.final_models).all():
             return False

@@ -285,7 +285,7 @@ def _penalty_options(source: str | Dataset, ridge: float | None, penalty: str) -
     # Only building the problem shows whether it takes these options.
     try:
         tables.build_problem(source, 1, 0, **options)
-    except (ConfigurationError, TypeError):
+    except ConfigurationError, TypeError:
         raise ConfigurationError(
             f"the penalty of {getattr(source, 'name', source)} cannot be set: leave out ridge and "
             "penalty, or choose a data file or a problem such as breast_cancer"

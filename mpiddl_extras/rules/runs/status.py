@@ -34,7 +34,7 @@ class Status:
             print(text, file=self._file, flush=True)
             self._logged_at = now
 
-    def __enter__(self) -> "Status":
+    def __enter__(self) -> Status:
         return self
 
     def __exit__(self, *exception: object) -> None:

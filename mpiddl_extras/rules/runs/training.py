@@ -1,7 +1,5 @@
 """A rule's run with the library's gradients, compressors and messages, and its curve."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from math import inf, nan
 from typing import TYPE_CHECKING, NamedTuple

@@ -1,7 +1,5 @@
 """The worst quadratics of a rule as problems that the library can train."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from math import sqrt

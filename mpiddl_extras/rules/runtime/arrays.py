@@ -4,8 +4,6 @@ A `Vector` is a value, as in a traced rule: `y -= v` changes y and nothing else.
 traced. They and all that is computed from them are NumPy's own arrays, which `-=` changes in place.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from numbers import Number

@@ -43,6 +43,6 @@ class SharedDraws:
             self._number += 1
             try:
                 self._branches = next(self._rounds)
-            except (NotTraceable, StopIteration):
+            except NotTraceable, StopIteration:
                 self._branches = ()
         return self._branches

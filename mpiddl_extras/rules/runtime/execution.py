@@ -8,8 +8,6 @@ error or a different call on one of them becomes an error on all. Headers are no
 `advance` then returns to that loop.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextvars import copy_context

@@ -29,7 +29,7 @@ CODE = FunctionType, type, ModuleType
 PLAIN_VALUES = int, float, str, bytes, type(None)
 MAX_CHOSEN_SEED = 2**64  # NumPy takes 128 bits from the system for a generator without a seed
 
-_running: ContextVar["IsolatedFunction"] = ContextVar("running")
+_running: ContextVar[IsolatedFunction] = ContextVar("running")
 
 
 def code_of(function: RuleFunction) -> CodeType | None:

@@ -44,7 +44,7 @@ LOST_UPDATE = (
 # The reported lines of the running worker
 lost_lines: ContextVar[list[Line]] = ContextVar("lost_lines")
 # The first vector with layers that each line has left behind in the running worker's round
-left_with_layers: ContextVar[dict[Line, "WatchedArray"]] = ContextVar("left_with_layers")
+left_with_layers: ContextVar[dict[Line, WatchedArray]] = ContextVar("left_with_layers")
 
 
 class LostUpdateError(Exception):
@@ -61,7 +61,7 @@ class WatchedArray(np.ndarray[Any, Any]):
     has_layers = False  # whether the rule has taken views of its layers
     last_sample = b""  # with layers: some entries, from when it was left behind or last read
 
-    def leave_for(self, result: "WatchedArray", frame: FrameType) -> None:
+    def leave_for(self, result: WatchedArray, frame: FrameType) -> None:
         """Note that the `+=` at which `frame` is has put `result` in this array's place."""
         code = frame.f_code
         self.left_at = (code.co_filename, frame.f_lineno)
@@ -153,7 +153,7 @@ def _unused_updates(code: CodeType, file: str) -> set[int]:
     try:
         lines, first_line = inspect.getsourcelines(code)
         nodes = list(ast.walk(ast.parse(dedent("".join(lines)))))
-    except (OSError, SyntaxError):  # no source, as for code that was typed at a prompt
+    except OSError, SyntaxError:  # no source, as for code that was typed at a prompt
         return set()
 
     private_names = set(code.co_varnames) - set(code.co_cellvars)  # no other function sees these

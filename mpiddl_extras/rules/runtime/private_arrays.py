@@ -79,7 +79,7 @@ def may_be_written(copy: Array) -> bool:
         with open(PAGE_MAP, "rb") as file:
             file.seek(8 * first_page)
             pages = np.frombuffer(file.read(8 * count), np.uint64, count)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return True
     is_own = (pages & (PAGE_IS_PRESENT | PAGE_IS_SWAPPED) > 0) & (pages & PAGE_IS_THE_FILES == 0)
     return bool(is_own.any())

@@ -4,8 +4,6 @@ What is not linear raises an exception inside the rule, so its traceback names t
 may also be a SymPy expression.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

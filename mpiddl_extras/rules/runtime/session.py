@@ -4,8 +4,6 @@ Whatever a rank does next, it first tells the others in a header: an exchange of
 collective call of the loop, or an error. So ranks that go different ways raise, and do not wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from traceback import clear_frames

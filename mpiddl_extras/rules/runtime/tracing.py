@@ -27,8 +27,6 @@ x = sum {4: 1}
 m = sum {5: 1}
 """
 
-from __future__ import annotations
-
 import pickle
 import random
 from collections.abc import Collection, Iterator

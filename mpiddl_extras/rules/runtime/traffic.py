@@ -44,7 +44,7 @@ class Traffic(NamedTuple):
     bytes: float = 0
 
     @classmethod
-    def of_average(cls, n: int, nbytes: int) -> "Traffic":
+    def of_average(cls, n: int, nbytes: int) -> Traffic:
         """Return the traffic of one all-reduce of `nbytes` among n workers."""
         return cls(1, nbytes, 2 * (n - 1) * nbytes)
 

@@ -68,8 +68,6 @@ the temporary folder. Workers in one process share the following, so keep no sta
 - a NumPy generator without a seed, so that the workers draw different numbers.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext

@@ -4,8 +4,6 @@
 the error of one run grows or decays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf, log, nan
 from typing import NamedTuple

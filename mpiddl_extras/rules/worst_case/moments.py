@@ -9,8 +9,6 @@ Worker i has the loss h_i x² / 2 + b_i x, with the curvature h_i. A branch is o
 rule's coins, and a draw is the noise of a gradient, or the error of a sample or a compression.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import NamedTuple
 

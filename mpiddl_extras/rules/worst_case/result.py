@@ -1,7 +1,5 @@
 """The worst quadratics that were found, as a value and in words."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from math import inf, isnan, nan

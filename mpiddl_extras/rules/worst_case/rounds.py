@@ -4,8 +4,6 @@ Each value is a matrix. Its rows are the coordinates of a `Basis`. Its columns a
 the round, the workers' gradients b at the optimum, and the new random errors of each call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from math import lcm

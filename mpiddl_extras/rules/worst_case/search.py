@@ -5,8 +5,6 @@ them by line searches. Its effort is limited by a count of operations, so the re
 a busy machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace

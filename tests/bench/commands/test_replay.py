@@ -1,7 +1,5 @@
 """Recorded runs round-trip through their files, and the simulator reproduces them."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from io import StringIO

@@ -1,7 +1,5 @@
 """The commands `replay`, `trace` and `speed`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

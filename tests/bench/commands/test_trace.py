@@ -1,7 +1,5 @@
 """Traces for a viewer: the documented format, nothing overlaps, every span is there."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The table of edge-case inputs that `bench edges` prints."""
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

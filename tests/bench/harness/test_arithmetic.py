@@ -1,7 +1,5 @@
 """Comparisons between processes that round differently."""
 
-from __future__ import annotations
-
 import platform
 import sys
 from dataclasses import replace

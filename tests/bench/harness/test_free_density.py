@@ -1,7 +1,5 @@
 """The density that `topk:free` selects."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.harness.variants import parse_spec, resolve_auto_density

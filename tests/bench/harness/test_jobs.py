@@ -1,7 +1,5 @@
 """Comparison of MPI and simulated runs, and assignment of jobs to ranks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Timelines show the recorded events in a consistent order."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, replace
 from itertools import pairwise

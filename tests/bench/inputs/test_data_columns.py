@@ -1,7 +1,5 @@
 """Tables with categories, identifiers and missing values; ARFF; the remedy for another label."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

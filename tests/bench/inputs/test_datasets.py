@@ -1,7 +1,5 @@
 """Data files in their common forms give the right arrays, problems and errors."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Files that are small on disk but costly to a careless reader: each is read or refused by name."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tracemalloc

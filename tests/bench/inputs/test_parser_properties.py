@@ -3,8 +3,6 @@
 A parser returns what was written or raises ConfigurationError; it never fails in another way.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import random

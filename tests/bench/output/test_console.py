@@ -1,7 +1,5 @@
 """Progress output on a pseudo-terminal, in a pipe and through launchers."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

@@ -1,7 +1,5 @@
 """No command writes or deletes through a symbolic link in its folder."""
 
-from __future__ import annotations
-
 import shutil
 
 import numpy as np

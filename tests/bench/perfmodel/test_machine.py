@@ -1,7 +1,5 @@
 """Cost model parameters fitted to timings; tests/mpi times real messages."""
 
-from __future__ import annotations
-
 import pytest
 
 from bench.perfmodel.cluster import named_network

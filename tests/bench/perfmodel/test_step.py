@@ -1,7 +1,5 @@
 """The step simulator against closed forms, worked examples and limiting cases."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """Compressor constants: stated by mpiddl, proved by the theory, and measured."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The theory's test problems and those of mpiddl are the same functions with the same constants."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

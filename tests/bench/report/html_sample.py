@@ -1,7 +1,5 @@
 """A sample result folder, built from a few simulated runs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict
 from math import isfinite

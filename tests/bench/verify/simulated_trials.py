@@ -1,7 +1,5 @@
 """Choose one of the theory's trials, run it in the simulator and judge the run."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import count
 

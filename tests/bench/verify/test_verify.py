@@ -3,8 +3,6 @@
 `make verify-theory` runs all trials, and tests their inequalities.
 """
 
-from __future__ import annotations
-
 import json
 import pickle
 import re

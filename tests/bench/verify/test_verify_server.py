@@ -1,7 +1,5 @@
 """Parameter-server trials as mpiddl runs: forced arrival orders, and the delays they imply."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 

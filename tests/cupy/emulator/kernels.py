@@ -28,8 +28,8 @@ SIGNATURE = re.compile(r"__global__\s+void\s+(\w+)\s*\(([^)]*)\)")
 REPLACED_HEADERS = re.compile(r"#include <cupy/(atomics|carray|complex|math_constants)\.\w+>")
 
 flushes_subnormals = True  # CuPy compiles with -ftz=true, which applies to float32
-_modules: list[dict[str, "Kernel"]] = []
-_kernels: dict[int, "Kernel"] = {}  # by handle
+_modules: list[dict[str, Kernel]] = []
+_kernels: dict[int, Kernel] = {}  # by handle
 
 
 def _build(source, suffix, *options):

@@ -1,7 +1,5 @@
 """The job runner: small jobs run concurrently in groups, and rank 0 collects the results."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

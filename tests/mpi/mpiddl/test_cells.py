@@ -1,7 +1,5 @@
 """Every algorithm of the twelve cells runs under MPI, and the simulator replays it bitwise."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

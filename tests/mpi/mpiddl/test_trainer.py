@@ -1,7 +1,5 @@
 """`Trainer` under MPI: equal to `run`, with unequal step counts, checkpoints and bad input."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import sys

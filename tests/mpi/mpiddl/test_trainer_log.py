@@ -1,7 +1,5 @@
 """`Trainer(log=...)` under MPI: exact rows, unchanged results, no waiting, resuming, bad input."""
 
-from __future__ import annotations
-
 import time
 from contextlib import nullcontext, suppress
 

@@ -1,7 +1,5 @@
 """Variants of DCD-PSGD and their consensus error; the tests of ECD-PSGD adapt them."""
 
-from __future__ import annotations
-
 from mpiddl.problems import problems
 from tests.mpiddl.recursions import models
 

@@ -1,7 +1,5 @@
 """Gossip among workers of unequal speed, and what retraces a run from its event log."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from mpiddl.comm.simulated import Network

@@ -1,7 +1,5 @@
 """Backup workers: rounds complete without the slowest, whose updates are dropped."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace

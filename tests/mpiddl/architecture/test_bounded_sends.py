@@ -1,7 +1,5 @@
 """However slow the network, no architecture queues more messages the longer it runs."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -3,8 +3,6 @@
 The formula of each variant is listed explicitly, independently of `bench.harness.predict`.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """D2 matches the paper's recursion and is unaffected by data heterogeneity."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """DCD-PSGD against the paper's recursion, in which neighbours keep copies of each other's model."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Dynamic averaging against its recursion: when workers synchronize, and at what cost."""
 
-from __future__ import annotations
-
 from math import inf
 
 import numpy as np

@@ -1,7 +1,5 @@
 """ECD-PSGD against the paper's recursion, in which neighbours estimate each other's models."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

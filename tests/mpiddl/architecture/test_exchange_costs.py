@@ -1,7 +1,5 @@
 """Messages, bytes and virtual time of whole runs equal the formulas of `theory.communication`."""
 
-from __future__ import annotations
-
 import pytest
 
 from mpiddl.comm.simulated import Network

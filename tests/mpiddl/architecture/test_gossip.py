@@ -1,7 +1,5 @@
 """Gossip against its matrix recursion: both orders, any graph, with and without references."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """All-reduce in groups: n ranks compute what n / G workers compute on the groups' means."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

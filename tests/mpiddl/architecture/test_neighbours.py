@@ -3,8 +3,6 @@
 Also covers time-varying graphs, where sender and receiver must keep their state in sync.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

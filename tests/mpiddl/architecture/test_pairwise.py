@@ -1,7 +1,5 @@
 """AD-PSGD against its recursion in event-log order: conservation, replay and termination."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

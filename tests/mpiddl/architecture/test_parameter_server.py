@@ -1,7 +1,5 @@
 """Parameter servers: sharding, synchronization, replies and replay."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Push-sum against its recursion: directed graphs, de-biasing weights and mass conservation."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -4,8 +4,6 @@ The recursions share only the problems' gradients with the library. The timing-d
 order is read from the event log.
 """
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A shared-memory model is bitwise identical to an all-reduce that sums in rank order."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

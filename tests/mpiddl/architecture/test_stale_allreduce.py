@@ -1,7 +1,5 @@
 """Pipelined and partial all-reduce: recursions, bounds, delivery orders, replay and costs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

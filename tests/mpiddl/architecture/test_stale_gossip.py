@@ -1,7 +1,5 @@
 """Stale gossip against its recursion from the event log: bounds, replay and termination."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

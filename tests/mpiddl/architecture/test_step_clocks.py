@@ -1,7 +1,5 @@
 """The round index that sets the outer optimizer's step size, for each architecture."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Gradient tracking against its recursion, and the invariant of the trackers' mean."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

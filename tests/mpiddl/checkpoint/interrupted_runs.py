@@ -1,7 +1,5 @@
 """Simulated runs that save checkpoints, and ways to kill them or damage their files."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from mpiddl.comm.simulated import Network, Simulator

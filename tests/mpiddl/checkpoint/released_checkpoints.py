@@ -1,7 +1,5 @@
 """What the stored checkpoints of release 0.2.0 hold; test_checkpoint_keys.py has their layout."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 ARCHIVE = Path(__file__).parents[2] / "released" / "0.2.0" / "checkpoints.tar.xz"

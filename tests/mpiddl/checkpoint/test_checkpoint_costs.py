@@ -1,7 +1,5 @@
 """What a rank reads to resume on another number of ranks, and reads that fail."""
 
-from __future__ import annotations
-
 import os
 import zipfile
 from collections import Counter

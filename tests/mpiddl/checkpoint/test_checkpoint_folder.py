@@ -1,7 +1,5 @@
 """A checkpoint folder with kept, damaged or interrupted saves, and one that another job writes."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -5,8 +5,6 @@ folder k holds the checkpoint of `train(VARIANTS[k], folder, [SAVED, "save"])`, 
 models after `SAVED` and `SAVED + RESUMED` steps.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import json

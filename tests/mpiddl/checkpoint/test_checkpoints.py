@@ -1,7 +1,5 @@
 """Stopping, saving and resuming in the simulator, for every algorithm and under random delays."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from pathlib import Path

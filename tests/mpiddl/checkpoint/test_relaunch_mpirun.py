@@ -1,7 +1,5 @@
 """The manual's relaunch loop, and the lock that keeps a second job out of a checkpoint folder."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -4,8 +4,6 @@ No test looks into the restored objects. Each continues the training, and compar
 sum of gradients or with a run that was never resized.
 """
 
-from __future__ import annotations
-
 import tarfile
 import tracemalloc
 from dataclasses import dataclass, replace

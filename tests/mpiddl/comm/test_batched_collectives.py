@@ -1,7 +1,5 @@
 """Batched collectives match point-to-point simulation in results, times and traffic."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Task scheduling in the engine, and its protocol errors."""
 
-from __future__ import annotations
-
 import pytest
 
 from mpiddl.comm import Request

@@ -1,7 +1,5 @@
 """Jobs whose ranks have different versions, arrive late, or do not share the checkpoint folder."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """Shared-memory sums have the bits and the counts of halving-doubling, for any number of ranks."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Polling is infrequent and finds every completed transfer, tested with a fake MPI."""
 
-from __future__ import annotations
-
 import gc
 import random
 import time

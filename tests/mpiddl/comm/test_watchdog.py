@@ -1,7 +1,5 @@
 """When a waiting rank reports or gives up, and whom it names; on a clock that the test advances."""
 
-from __future__ import annotations
-
 from math import inf
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The simulator: exact timing, message order, validation and diagnostics."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Adaptive compressors, which choose a compression level for each message."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

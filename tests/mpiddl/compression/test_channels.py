@@ -1,7 +1,5 @@
 """Channels: the state that senders and receivers keep between messages."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

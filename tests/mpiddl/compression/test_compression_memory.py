@@ -1,7 +1,5 @@
 """Compressors hold no vector that they do not need, and send the same bits without it."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import numpy as np

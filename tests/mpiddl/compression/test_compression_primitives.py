@@ -1,7 +1,5 @@
 """Compression primitives: blockwise processing, bit packing, dithering and top-k selection."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

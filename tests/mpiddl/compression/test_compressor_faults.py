@@ -1,7 +1,5 @@
 """Every compressor and channel when one rank has non-finite or zero gradients."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The guarantees of every registered compressor, on edge-case sizes and vectors."""
 
-from __future__ import annotations
-
 from itertools import chain, cycle, product
 
 import numpy as np

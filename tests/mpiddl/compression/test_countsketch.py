@@ -1,7 +1,5 @@
 """Count sketch: heavy-hitter recovery, and the bias and variance of its estimates."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

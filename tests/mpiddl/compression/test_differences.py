@@ -1,7 +1,5 @@
 """Difference compression of updates: EF21, and compressors that the channel must rescale."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

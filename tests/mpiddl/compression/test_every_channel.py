@@ -1,7 +1,5 @@
 """Every compressor in every channel, on zeros, non-finite values and unusual arrays."""
 
-from __future__ import annotations
-
 import re
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Low-rank training: PowerSGD against a NumPy reference, sufficient factors against dense SGD."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Joint compressors conserve updates, give all ranks the same result and require all ranks."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Low-pass filtered error feedback: its recursion, and plain error feedback at beta = 1."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

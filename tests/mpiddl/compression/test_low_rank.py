@@ -1,7 +1,5 @@
 """Low-rank compressors: exact recovery, agreement across ranks and degenerate inputs."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Momentum correction: momentum is accumulated before sparsification."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """A compressor added as one file is found by the registry and by the generic tests."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The per-layer (`each`) and clipping (`clip`) compressor wrappers."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

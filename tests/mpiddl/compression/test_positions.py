@@ -1,7 +1,5 @@
 """Index coding: lossless, of the predicted size, and close to the entropy."""
 
-from __future__ import annotations
-
 from math import comb, log2
 
 import numpy as np

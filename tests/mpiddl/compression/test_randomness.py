@@ -1,7 +1,5 @@
 """Randomized compressors: unbiasedness, variance and independence across senders."""
 
-from __future__ import annotations
-
 import sys
 
 import numpy as np

@@ -1,7 +1,5 @@
 """signSGD with majority vote: recursions, one bit each way, ties and validation."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

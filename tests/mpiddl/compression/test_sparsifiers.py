@@ -1,7 +1,5 @@
 """Sparsifiers that select a variable number of entries."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Compressor wrappers and channel options."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

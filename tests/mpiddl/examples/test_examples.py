@@ -1,7 +1,5 @@
 """The examples run and print a loss; public names and optional imports resolve."""
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 import sys

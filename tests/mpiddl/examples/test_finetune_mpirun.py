@@ -1,7 +1,5 @@
 """The language-model example, with a tiny configuration: killed, then resumed."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 
 import pytest

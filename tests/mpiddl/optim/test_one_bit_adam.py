@@ -1,7 +1,5 @@
 """1-bit Adam: uncompressed Adam during warm-up, then a frozen second moment."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

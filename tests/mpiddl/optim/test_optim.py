@@ -1,7 +1,5 @@
 """Every optimizer against its published update rule, and properties common to all."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Inner and outer optimizers, and fused buckets, in training runs."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Quasi-global momentum against its recursion: inner and outer optimizer share one momentum."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

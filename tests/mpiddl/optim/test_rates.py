@@ -1,7 +1,5 @@
 """Step size schedules: parsing, boundary values and validation."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

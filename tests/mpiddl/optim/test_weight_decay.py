@@ -1,7 +1,5 @@
 """Weight decay against PyTorch's optimizers."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

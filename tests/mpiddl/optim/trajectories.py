@@ -1,7 +1,5 @@
 """Step an optimizer along seeded random gradients."""
 
-from __future__ import annotations
-
 import numpy as np
 
 LAYERS = (slice(0, 5), slice(5, 6), slice(6, 12))

@@ -1,7 +1,5 @@
 """Integrity of the bundled data sets, and validation of user arrays."""
 
-from __future__ import annotations
-
 import warnings
 from importlib import resources
 

@@ -1,7 +1,5 @@
 """Loading Fashion-MNIST, and the error when it is missing or corrupt."""
 
-from __future__ import annotations
-
 import gzip
 import os
 

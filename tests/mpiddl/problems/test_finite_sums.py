@@ -1,7 +1,5 @@
 """Finite-sum problems: sharding, exact gradient moments, and valid, tight constants."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import product
 from typing import Any

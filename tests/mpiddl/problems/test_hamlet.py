@@ -1,7 +1,5 @@
 """The Hamlet data set and its language models: labels, causality and training."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Logistic regression: known optima, exact gradient moments and sharding."""
 
-from __future__ import annotations
-
 import hashlib
 from itertools import product
 from typing import Any

@@ -1,7 +1,5 @@
 """Model layers: gradient checks, and array access only between NEED and READY."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

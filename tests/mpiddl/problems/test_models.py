@@ -1,7 +1,5 @@
 """Distributed training of layered models matches a single worker under any schedule."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

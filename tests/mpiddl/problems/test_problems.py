@@ -1,7 +1,5 @@
 """Properties of every registered problem, and of the synthetic problems in particular."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Iterator
 from typing import Any

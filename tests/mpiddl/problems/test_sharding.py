@@ -1,7 +1,5 @@
 """Shards are disjoint, cover the data, agree on all ranks and are weighted by size."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Synthetic problems built for specific theorems: formulas and worst-case behaviour."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Each recipe expands to a variant, and has the limiting cases given in its paper."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -4,8 +4,6 @@ The digits are fitted so well that ratios of losses mean little, so "nearly as w
 loss in at most three times its steps.
 """
 
-from __future__ import annotations
-
 import warnings
 from functools import cache
 

@@ -3,8 +3,6 @@
 Rank 0 writes the results as JSON to the file given as the argument; see test_reference.py.
 """
 
-from __future__ import annotations
-
 import inspect
 import io
 import json

@@ -1,7 +1,5 @@
 """The reference programs compute what the library computes."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Ranks with different problems are told so; threads stand in for the ranks."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from threading import Barrier
 from types import SimpleNamespace

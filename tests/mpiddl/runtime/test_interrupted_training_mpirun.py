@@ -1,7 +1,5 @@
 """Whole jobs that are killed, signalled, stalled or left by one rank."""
 
-from __future__ import annotations
-
 import signal
 import socket
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """The estimates of a training log against exact values, and its file."""
 
-from __future__ import annotations
-
 import csv
 import errno
 import warnings

@@ -1,7 +1,5 @@
 """A script's collective calls between its steps, in the cases that need a job of their own."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.launcher import launch, mpirun, timeouts_on_request

@@ -1,7 +1,5 @@
 """Step time is compute time plus exposed (non-overlapped) communication."""
 
-from __future__ import annotations
-
 import pytest
 
 from mpiddl.comm.simulated import Network

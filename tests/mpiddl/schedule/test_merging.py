@@ -1,7 +1,5 @@
 """Layer merging minimizes the finish time, then the number of messages."""
 
-from __future__ import annotations
-
 from itertools import combinations, pairwise
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Communication schedules preserve results, do not deadlock and take the predicted time."""
 
-from __future__ import annotations
-
 from random import Random
 
 import numpy as np

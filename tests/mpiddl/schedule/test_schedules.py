@@ -1,7 +1,5 @@
 """Bucket plans partition the vector, and fused buckets are maximal."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Straggler models: distributions of the gradient computation time."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

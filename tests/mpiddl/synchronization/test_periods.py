@@ -1,7 +1,5 @@
 """Variable periods: post-local SGD and growing periods against their recursions."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Synchronization schemes: the length and first step of each round are consistent."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The warnings at the start of a run: when they come, when they do not, and that they help."""
 
-from __future__ import annotations
-
 import re
 import warnings
 

@@ -1,7 +1,5 @@
 """Variant strings as people type them, and the round trip of those that the library prints."""
 
-from __future__ import annotations
-
 import random
 import re
 import subprocess

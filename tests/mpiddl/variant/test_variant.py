@@ -1,7 +1,5 @@
 """Parsing and validation of variant strings."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

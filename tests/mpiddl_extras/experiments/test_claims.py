@@ -1,7 +1,5 @@
 """Every claim holds in the simulator, and its negative controls fail."""
 
-from __future__ import annotations
-
 import pickle
 import re
 from dataclasses import replace
@@ -84,7 +82,7 @@ def cached_simulation(job: Job) -> Execution:
     """Simulate `job` with caching: a claim and its negative controls share most runs."""
     try:
         key = sha256(pickle.dumps((job.run, job.traced, job.network))).digest()
-    except (AttributeError, pickle.PicklingError):  # a lambda or local function
+    except AttributeError, pickle.PicklingError:  # a lambda or local function
         return simulate_job(job)
     if key not in MADE:
         MADE[key] = simulate_job(job)

@@ -1,7 +1,5 @@
 """Maps of critical parameters, and the problems that they are measured on."""
 
-from __future__ import annotations
-
 from math import inf
 
 import numpy as np

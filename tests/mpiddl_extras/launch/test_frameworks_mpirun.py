@@ -1,7 +1,5 @@
 """Unchanged scripts for Hugging Face's Trainer, Accelerate and Lightning under `mpiddl launch`."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

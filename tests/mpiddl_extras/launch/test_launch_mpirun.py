@@ -1,7 +1,5 @@
 """`mpiddl launch` as a command, and launchers that mpiddl does not own."""
 
-from __future__ import annotations
-
 import os
 import platform
 import subprocess

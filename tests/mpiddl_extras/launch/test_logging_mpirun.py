@@ -1,7 +1,5 @@
 """`launch --log`, and the worked example of docs/logs.md at a small size."""
 
-from __future__ import annotations
-
 import json
 import math
 

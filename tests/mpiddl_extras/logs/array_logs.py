@@ -1,7 +1,5 @@
 """Logs made from arrays, without a file."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from mpiddl_extras.logs.reading.reader import Log, LoggedSeries

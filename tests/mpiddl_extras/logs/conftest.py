@@ -1,7 +1,5 @@
 """A fixture that reads a text as a log file."""
 
-from __future__ import annotations
-
 import pytest
 
 from mpiddl_extras.logs.reading.reader import read_log

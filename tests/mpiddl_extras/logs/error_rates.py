@@ -10,8 +10,6 @@ transformer: 1,000 steps on four simulated workers, with one seed on each side a
 docs/performance.md has the results for seeds 100 to 102, which were not used to develop the rules.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter, defaultdict
 from itertools import product

@@ -1,7 +1,5 @@
 """What the reader of logs answers, as plain lists: its points and the options that it suggests."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from itertools import islice

@@ -1,7 +1,5 @@
 """Known curves, written as trainers, trackers and print statements write them."""
 
-from __future__ import annotations
-
 import json
 
 

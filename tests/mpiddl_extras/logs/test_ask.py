@@ -1,7 +1,5 @@
 """`python -m mpiddl theory ask` against closed forms and against `Theorem.at`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

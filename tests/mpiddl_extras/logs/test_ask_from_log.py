@@ -1,7 +1,5 @@
 """`ask --from`: intervals against exact values, the answer against a sweep, and bad input."""
 
-from __future__ import annotations
-
 import json
 
 import numpy as np

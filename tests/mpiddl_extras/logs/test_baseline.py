@@ -1,7 +1,5 @@
 """`python -m mpiddl theory check RUN --baseline BASE` on curves whose slowdown is known."""
 
-from __future__ import annotations
-
 import json
 
 import numpy as np

@@ -1,7 +1,5 @@
 """`theory check` on known curves, on SGD with a tight bound, and on PyTorch logs."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The reader of logs shows what it read, and decides by values before words."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -1,7 +1,5 @@
 """Values for the constants that a theorem needs."""
 
-from __future__ import annotations
-
 from mpiddl_extras.logs.bound import Bound
 from mpiddl_extras.logs.constants import parse_constants
 from theory.catalogue import THEOREMS

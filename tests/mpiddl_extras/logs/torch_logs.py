@@ -1,7 +1,5 @@
 """Logs of small PyTorch runs, correct and broken, for `python -m mpiddl theory check`."""
 
-from __future__ import annotations
-
 import numpy as np
 import torch
 from torch.nn import functional

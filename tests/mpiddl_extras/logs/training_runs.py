@@ -3,8 +3,6 @@
 All runs of one model advance together, so that one call computes every worker's gradient.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from pathlib import Path

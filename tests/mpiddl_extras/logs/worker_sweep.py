@@ -7,8 +7,6 @@ A row has 40 logs with the default probes: ten seeds of 2, 4, 8 and 16 workers. 
 factor of 2 was chosen on other seeds, and without the third problem.
 """
 
-from __future__ import annotations
-
 import math
 import tempfile
 from itertools import product

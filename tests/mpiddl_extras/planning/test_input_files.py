@@ -1,7 +1,5 @@
 """Layer lists, clusters and survey tables as people and tools save them."""
 
-from __future__ import annotations
-
 import json
 
 import pandas as pd

@@ -6,8 +6,6 @@ its delta allows. Not covered: signs, clipping, random gossip and unbiased compr
 not linear or not deterministic, and the theorems on consensus alone, stability and regret.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from theory.catalogue import THEOREMS

@@ -1,7 +1,5 @@
 """Bounds are evaluated accurately where terms nearly cancel."""
 
-from __future__ import annotations
-
 import pytest
 
 from theory.catalogue import THEOREMS

@@ -1,7 +1,5 @@
 """The kernel's polynomial arithmetic agrees with exact evaluation by SymPy."""
 
-from __future__ import annotations
-
 import random
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Confidence intervals for means, ratios and log-log slopes."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

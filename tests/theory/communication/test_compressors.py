@@ -1,7 +1,5 @@
 """Compressor constants are proved, never violated, and attained where this is claimed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

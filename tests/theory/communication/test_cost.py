@@ -1,7 +1,5 @@
 """Communication cost formulas against explicit counts, limiting cases and wrong schedules."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

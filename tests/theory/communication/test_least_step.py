@@ -1,7 +1,5 @@
 """The lower bound on step time holds for all schedules, and priority scheduling attains it."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

@@ -1,7 +1,5 @@
 """Closed forms of the mixing rate lam against singular values."""
 
-from __future__ import annotations
-
 from functools import reduce
 
 import numpy as np

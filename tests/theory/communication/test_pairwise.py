@@ -1,7 +1,5 @@
 """Asynchronous pairwise averaging (AD-PSGD): mixing rate and consensus error."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

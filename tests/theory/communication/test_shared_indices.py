@@ -1,7 +1,5 @@
 """Top-k indices chosen by a rotating leader: the fraction retained on average over a cycle."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

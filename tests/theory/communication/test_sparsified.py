@@ -1,7 +1,5 @@
 """The optimal sampling probabilities minimize the variance of unbiased sparsification."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -4,8 +4,6 @@ So both must give one trajectory for the same algorithm and the same random draw
 is left out: the two implement different algorithms (see docs/theory.md).
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 

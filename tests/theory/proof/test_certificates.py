@@ -1,7 +1,5 @@
 """Certificates (exact combinations of known inequalities) and the gradient descent bound."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 import sympy as sp

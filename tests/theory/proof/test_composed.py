@@ -1,7 +1,5 @@
 """Composition under bounded gradients: each mechanism's perturbation, and negative controls."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import reduce
 

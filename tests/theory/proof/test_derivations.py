@@ -1,7 +1,5 @@
 """The proof engine derives the catalogue's bounds from valid axioms."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The exact stability threshold of gradient descent with delayed gradients."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

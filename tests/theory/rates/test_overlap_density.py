@@ -1,7 +1,5 @@
 """The largest top-k density whose communication is fully overlapped by computation."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 import pytest

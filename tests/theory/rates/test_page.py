@@ -1,7 +1,5 @@
 """The page that `python -m mpiddl theory show` prints for a theorem."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from io import StringIO

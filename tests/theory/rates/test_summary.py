@@ -1,7 +1,5 @@
 """The table of rates and the page of theorems follow from the catalogue."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The H, delta and s that minimize time to accuracy: closed forms against a grid search."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 import sympy as sp

@@ -1,7 +1,5 @@
 """CHOCO gossip: the contraction factor, its stability limit and the best consensus step size."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Compressed SGD: compression error, checks on runs and theorems."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Delayed gradients: staleness bounds, the server recursion, moments and negative controls."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 

@@ -1,7 +1,5 @@
 """Noise-free runs converge to the exact fixed points, up to rounding."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

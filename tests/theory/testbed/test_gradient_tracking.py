@@ -1,7 +1,5 @@
 """D2 and gradient tracking remove the heterogeneity bias under their conditions on W."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

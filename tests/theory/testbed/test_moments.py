@@ -1,7 +1,5 @@
 """Exact moments agree with simulation and satisfy the bounds for every T."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

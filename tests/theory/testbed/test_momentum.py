@@ -1,7 +1,5 @@
 """Momentum: exact moments, tightness of the bound, and the effective step size."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

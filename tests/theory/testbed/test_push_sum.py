@@ -1,7 +1,5 @@
 """Push-sum: mass conservation, consensus of the ratios, and its rate."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """SSP regret: admissible views of the model, the bound, and excessive staleness."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Checks on runs: each detects its own kind of fault."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Constants of the synthetic problems, recomputed from function values and gradients."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

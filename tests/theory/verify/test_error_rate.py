@@ -1,7 +1,5 @@
 """The level and the number of seeds of the trials keep the stated error rate."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Reductions between theorems are proved, and wrong reductions are rejected."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Mutations of proofs and statements are detected."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The kernel rejects invalid proofs, even if the theorem states exactly what they return."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import replace

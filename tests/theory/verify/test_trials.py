@@ -1,7 +1,5 @@
 """The catalogue's trials and negative controls; `make verify-theory ARGS=--quick` runs them all."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The command line, and the failures that verification reports."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A false proof cannot be fitted to the runs on which its side conditions are tested."""
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess

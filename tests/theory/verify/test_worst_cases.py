@@ -1,7 +1,5 @@
 """Worst cases attain the tight bounds, and measured rates match the stated ones."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -12,8 +12,6 @@ The other theorems sum their one-step inequality in e_t = |v_t - x*|^2 with weig
 that all steps contribute equally and the right side is the variance sigma2 / n.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import TypeAlias

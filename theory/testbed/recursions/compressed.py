@@ -19,8 +19,6 @@ clipped  clip the direction to norm at most `clip`
 skewed   zero-mean noise that is small and negative with probability 0.6, else large and positive
 """
 
-from __future__ import annotations
-
 from math import erfc, sqrt
 from typing import TYPE_CHECKING
 

@@ -6,8 +6,6 @@ delay of a push is the number of updates applied since its read. The schedule de
 computation times, never on gradient values.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from dataclasses import dataclass

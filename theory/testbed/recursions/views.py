@@ -5,8 +5,6 @@ y_t includes the first `visible[t, q]` updates of each worker q. The reference m
 all updates before t, that is, the first c + (q < p) of each q.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np

@@ -45,7 +45,7 @@ class _ConvexWorkers:
     width: float  # beyond which they are linear
 
     @classmethod
-    def draw(cls, rng: np.random.Generator) -> "_ConvexWorkers":
+    def draw(cls, rng: np.random.Generator) -> _ConvexWorkers:
         shares = rng.dirichlet(np.ones(WORKERS))
         if rng.random() < 0.5:
             return cls(shares, np.full((2, WORKERS, DIM), SMOOTHNESS), np.inf)

@@ -1,7 +1,5 @@
 """The answer in words. A difference counts only if the ranges of the timed steps do not overlap."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from bench.perfmodel.models import workload

@@ -1,7 +1,5 @@
 """The cells of the table, with the survey's results for them, and the text of its rows."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median

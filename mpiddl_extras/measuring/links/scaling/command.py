@@ -19,8 +19,6 @@ is_correct                     whether the final model is right
 survey                         the survey's efficiencies, by the name of its network
 """
 
-from __future__ import annotations
-
 import gc
 from dataclasses import asdict
 from pathlib import Path

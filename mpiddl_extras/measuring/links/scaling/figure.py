@@ -1,7 +1,5 @@
 """The survey's figure: speed-up against workers, in a panel for each model. Needs Matplotlib."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ Only the ratio of communication to computation decides an efficiency. With `scal
 entries and `stretch` times the computation, a link acts like one `stretch / scale` times as fast.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -6,8 +6,6 @@ timed rather than counted, and memory is divided among all ranks that run on one
 A Slurm job's memory limit counts only where Slurm enforces it with a cgroup.
 """
 
-from __future__ import annotations
-
 import platform
 import resource
 from collections import Counter

@@ -1,7 +1,5 @@
 """The table of proved bounds, on all ranks."""
 
-from __future__ import annotations
-
 from collections import ChainMap
 from collections.abc import Mapping
 from functools import partial

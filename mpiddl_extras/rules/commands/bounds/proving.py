@@ -1,7 +1,5 @@
 """A rule's proved bounds and its worst problems, as plain data that can be sent to another rank."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The rules of the table of bounds, and their errors in a run on their worst problems."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial

@@ -1,7 +1,5 @@
 """The sequence of `bench rule`. Rank 0 reads the file, and every rank executes its text."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack

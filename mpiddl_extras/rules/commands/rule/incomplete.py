@@ -3,8 +3,6 @@
 The files have names of their own. They never replace a complete result, nor pass for one.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -43,7 +41,7 @@ def collect(results: Iterable[T], save: Callable[[list[T]], Path]) -> list[T]:
                 with suppress(OSError):  # the last save reports it, after the table is printed
                     save(finished)
                 saved_at = monotonic()
-    except (KeyboardInterrupt, ConfigurationError):
+    except KeyboardInterrupt, ConfigurationError:
         if finished:
             with suppress(OSError):  # a full disk must not hide why the command ended
                 print(escaped(f"the finished rules are in {save(finished)}"), file=sys.stderr)

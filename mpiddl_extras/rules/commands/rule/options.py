@@ -163,7 +163,7 @@ def _swept_option(text: str) -> tuple[str, list[object]]:
 def _number_or_text(text: str) -> object:
     try:
         return literal_eval(text)
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return text
 
 

@@ -22,8 +22,6 @@ In a printed virtual iterate, `stale#1[0]` is the last argument of the first sta
 `stale#1[1]`, `stale#1[2]`, ... are its changes before that, the newest first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fractions import Fraction
 from functools import lru_cache

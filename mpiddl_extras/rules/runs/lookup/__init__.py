@@ -3,8 +3,6 @@
 `names` reads the name, `matching` finds the written theorem, and `result` prints the answer.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from mpiddl_extras.rules.runs.setting import WORKERS

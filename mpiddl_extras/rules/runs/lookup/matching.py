@@ -132,7 +132,7 @@ def _always_contracts(compressor: Compressor) -> bool:
     choices = compressor, *getattr(compressor, "delegates", ())
     try:
         return all(one.error_bound(SIZE).contraction_scale == 1 for one in choices)
-    except (ConfigurationError, NotImplementedError):  # it declares no bound
+    except ConfigurationError, NotImplementedError:  # it declares no bound
         return False
 
 

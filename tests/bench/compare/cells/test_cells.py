@@ -1,7 +1,5 @@
 """The twelve cells: their runs, the best algorithm of each, and the output files."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from math import inf

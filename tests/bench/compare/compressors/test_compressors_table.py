@@ -1,7 +1,5 @@
 """`make compressors`: its rows, break-even bandwidths and output files."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from math import comb

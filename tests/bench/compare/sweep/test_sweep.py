@@ -1,7 +1,5 @@
 """The `sweep` command, in one process without MPI."""
 
-from __future__ import annotations
-
 import csv
 import errno
 import json

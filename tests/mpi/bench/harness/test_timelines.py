@@ -1,7 +1,5 @@
 """Timelines recorded under MPI."""
 
-from __future__ import annotations
-
 import time
 from itertools import pairwise
 

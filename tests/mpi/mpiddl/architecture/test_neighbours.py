@@ -1,7 +1,5 @@
 """Stale gossip and pairwise averaging: MPI and the simulator replay each other's runs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Parameter servers under MPI are bitwise identical to the simulator, given the arrival order."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Backup workers, EASGD and staleness compensation: MPI is bitwise identical to the simulator."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Shared memory under MPI: agreement with the simulator, collective errors and cleanup."""
 
-from __future__ import annotations
-
 import gc
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """signSGD passes one bit per entry to MPI, in both directions."""
 
-from __future__ import annotations
-
 import pytest
 
 from mpiddl.problems import problem

@@ -1,7 +1,5 @@
 """Pipelined, dynamic and partial all-reduce: MPI is bitwise identical to the simulator."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Saving and loading need no copy of the state in memory, and a failed load is still undone."""
 
-from __future__ import annotations
-
 import errno
 import os
 import tracemalloc

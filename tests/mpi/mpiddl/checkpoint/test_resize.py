@@ -1,7 +1,5 @@
 """`Trainer` under MPI: resuming on another number of ranks, and failed loads."""
 
-from __future__ import annotations
-
 import random
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The collective `auto` and its zero-copy form: on one node, on several, and without /dev/shm."""
 
-from __future__ import annotations
-
 import errno
 import os
 import tracemalloc

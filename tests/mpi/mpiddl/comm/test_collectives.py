@@ -1,7 +1,5 @@
 """Collectives under MPI: results and traffic are identical to the simulator's."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The MPI communicator: transfers, traffic counters, validation and shutdown."""
 
-from __future__ import annotations
-
 import os
 import time
 

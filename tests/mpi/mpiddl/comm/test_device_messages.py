@@ -1,7 +1,5 @@
 """Device arrays under MPI, on the mock device of tests/fake_device.py."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """`guard` when all ranks leave the block; test_faults_mpirun.py covers aborted jobs."""
 
-from __future__ import annotations
-
 import pytest
 from mpi4py import MPI
 

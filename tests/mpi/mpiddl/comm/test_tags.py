@@ -1,7 +1,5 @@
 """Any number of buckets fits into the smallest tag range that the MPI standard allows."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Closing leaves neither shared memory nor heartbeats behind."""
 
-from __future__ import annotations
-
 import time
 from math import inf
 

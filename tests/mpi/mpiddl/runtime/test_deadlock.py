@@ -1,7 +1,5 @@
 """Ranks that wait for each other get an error, and slow ranks never do."""
 
-from __future__ import annotations
-
 import threading
 import time
 from functools import partial

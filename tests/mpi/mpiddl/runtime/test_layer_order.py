@@ -1,7 +1,5 @@
 """A problem may read and complete its layers in another order on each rank."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """The public all-reduce: any memory layout gives the result of its C-contiguous copy."""
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

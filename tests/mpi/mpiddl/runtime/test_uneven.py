@@ -1,7 +1,5 @@
 """Uneven and empty shards, and the equivalence of data-parallel and serial SGD."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Training under MPI is bitwise identical to the simulator."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """What surrounds a trainer's steps: the script's own MPI calls, evaluation, saving and loading."""
 
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import contextmanager

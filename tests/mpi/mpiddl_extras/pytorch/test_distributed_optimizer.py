@@ -1,7 +1,5 @@
 """`DistributedOptimizer` against DDP, its hooks and PostLocalSGDOptimizer, in float64."""
 
-from __future__ import annotations
-
 import warnings
 from contextlib import nullcontext
 from copy import deepcopy

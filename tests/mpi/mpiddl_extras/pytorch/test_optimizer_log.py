@@ -1,7 +1,5 @@
 """`DistributedOptimizer(log=...)` measures each worker's own gradient, whatever the loop does."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext, suppress
 from copy import deepcopy
 

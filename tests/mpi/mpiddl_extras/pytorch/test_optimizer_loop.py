@@ -1,7 +1,5 @@
 """Around `DistributedOptimizer`'s steps: the mean model, and unequal numbers of batches."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Loops that would train wrongly unnoticed: `DistributedOptimizer` corrects or reports them."""
 
-from __future__ import annotations
-
 import pytest
 
 from mpiddl.errors import ConfigurationError

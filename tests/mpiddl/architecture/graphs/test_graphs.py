@@ -1,7 +1,5 @@
 """Topologies: mixing matrices, mixing rates and validation errors."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

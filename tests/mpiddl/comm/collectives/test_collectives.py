@@ -1,7 +1,5 @@
 """Collectives: exact results, with message counts, bytes and times equal to the cost model."""
 
-from __future__ import annotations
-
 from functools import partial
 from math import ceil, isqrt
 

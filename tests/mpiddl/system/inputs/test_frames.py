@@ -1,7 +1,5 @@
 """`from_arrays` with sparse matrices and data frames."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

@@ -1,7 +1,5 @@
 """Graphs as NumPy, SciPy, pandas, NetworkX and editors save them."""
 
-from __future__ import annotations
-
 import json
 
 import networkx as nx

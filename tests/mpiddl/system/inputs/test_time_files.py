@@ -1,7 +1,5 @@
 """Layer times as people and tools save them."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Exact moments of local SGD with heterogeneous curvature, compared with simulation."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

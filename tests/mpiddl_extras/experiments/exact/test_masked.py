@@ -1,7 +1,5 @@
 """Exact moments of error feedback with random sparsification."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

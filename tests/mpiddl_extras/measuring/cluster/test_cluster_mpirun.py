@@ -1,7 +1,5 @@
 """The emulated cluster: argument quoting, links between hosts, and cleanup."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """What `links` derives from what it measures."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import numpy as np

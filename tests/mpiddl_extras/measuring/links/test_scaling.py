@@ -1,7 +1,5 @@
 """The plan, the cells and the answer of `links --only scaling`, on hosts that are described."""
 
-from __future__ import annotations
-
 import resource
 from dataclasses import replace
 from functools import partial

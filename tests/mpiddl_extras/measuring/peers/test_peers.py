@@ -1,7 +1,5 @@
 """The limits on times relative to PyTorch DDP, and on the growth of memory."""
 
-from __future__ import annotations
-
 import mmap
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Summaries of repetitions, and their limits."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

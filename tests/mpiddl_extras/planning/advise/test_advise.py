@@ -1,7 +1,5 @@
 """Recommendations in limiting cases with known answers, and the reasons given for them."""
 
-from __future__ import annotations
-
 import io
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Files of layers as the model of `advise`."""
 
-from __future__ import annotations
-
 import json
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Cluster files, and closed forms for the time of collectives."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Iterations to reach epsilon with the tuned step sizes."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

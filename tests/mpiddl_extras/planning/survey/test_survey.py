@@ -1,7 +1,5 @@
 """The survey's hosts and networks: closed forms, each mechanism alone, the fit, scores, files."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import product
 from pathlib import Path

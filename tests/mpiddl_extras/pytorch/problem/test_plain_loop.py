@@ -2,8 +2,6 @@
 
 # ruff: noqa: NPY002 - users' modules draw from the global generator
 
-from __future__ import annotations
-
 import io
 import json
 import random

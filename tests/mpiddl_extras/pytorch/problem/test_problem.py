@@ -1,7 +1,5 @@
 """PyTorch modules as problems: parameter vectors, events, training and validation."""
 
-from __future__ import annotations
-
 import threading
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Scalar quadratics on a ring of four workers, and rules traced for that ring."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from mpiddl_extras.rules.analysis.task import Task

@@ -1,7 +1,5 @@
 """A rule's limit, bias and floor equal closed forms on quadratics, and its tracing is faithful."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from itertools import islice, repeat

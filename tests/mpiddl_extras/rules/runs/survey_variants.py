@@ -1,7 +1,5 @@
 """The library's variants that equal the survey's rules."""
 
-from __future__ import annotations
-
 RING = "ring,gamma=0.5"
 VARIANTS = {
     "sgd": "bsp / allreduce / identity / whole / sgd:0.1",

@@ -1,7 +1,5 @@
 """The survey's rules are the library's variants, and any rule runs directly or is refused."""
 
-from __future__ import annotations
-
 import json
 import re
 from functools import cache

@@ -1,7 +1,5 @@
 """Load rules from a module or from a few lines of text, and train them on a small problem."""
 
-from __future__ import annotations
-
 import mpiddl
 from bench.inputs import plugins
 from mpiddl_extras.rules.runs.loading import Graphs, rules_of

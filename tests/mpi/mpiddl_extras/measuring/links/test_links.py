@@ -1,7 +1,5 @@
 """The measurements of `links`, with ranks in place of hosts."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import numpy as np

@@ -3,8 +3,6 @@
 tests/mpiddl_extras/launch/scripts/rejected_gradients.py has the cases under `launch`.
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 import pytest

@@ -3,8 +3,6 @@
 tests/mpiddl_extras/launch/scripts/local_steps.py has the cases under `launch`.
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext, suppress
 
 import pytest

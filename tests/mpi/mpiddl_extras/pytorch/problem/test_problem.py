@@ -1,7 +1,5 @@
 """PyTorch modules under MPI, compared with the simulator and with DDP."""
 
-from __future__ import annotations
-
 import pytest
 from mpi4py import MPI
 

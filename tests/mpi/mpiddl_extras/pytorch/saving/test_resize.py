@@ -1,7 +1,5 @@
 """`DistributedOptimizer` resumes on other sizes, learning rates and buckets, or changes nothing."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

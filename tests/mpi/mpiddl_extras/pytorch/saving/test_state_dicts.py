@@ -1,7 +1,5 @@
 """PyTorch's own ways to save, load and copy, under a `DistributedOptimizer`."""
 
-from __future__ import annotations
-
 import io
 import pickle
 import warnings
