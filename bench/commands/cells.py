@@ -14,6 +14,10 @@ from bench.output.console import Progress
 from bench.output.ownership import CELL_FILES
 from mpiddl.comm.simulated import Network
 from mpiddl.stragglers import parse
+lazy from bench.compare.cells.files import save
+lazy from bench.compare.cells.results import CellResults
+lazy from bench.compare.cells.table import show
+lazy from bench.run.report import refresh_report
 
 
 def cells(options: CellsOptions) -> None:
@@ -33,11 +37,6 @@ def cells(options: CellsOptions) -> None:
 
         if console is None:
             return
-        from bench.compare.cells.files import save  # rank 0 only
-        from bench.compare.cells.results import CellResults
-        from bench.compare.cells.table import show
-        from bench.run.report import refresh_report
-
         results = CellResults(runs, choice, runner.outcomes, network.name)
         show(console, results)
         if options.out is not None:

@@ -9,7 +9,10 @@ from argparse import ArgumentParser as Parser
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy from rich.console import Console
+lazy from rich.text import Text
 
 from bench.commands.trace import simulate_curve
 from bench.harness import arithmetic
@@ -26,9 +29,7 @@ from bench.perfmodel.cluster import NamedNetwork
 from mpiddl.comm.simulated import Span
 from mpiddl.compression.draws import device_draws
 from mpiddl.runtime.record import COLUMNS, Curve
-
-if TYPE_CHECKING:
-    from rich.console import Console
+lazy from bench.output.tables import plain_table, print_table
 
 HEADERS = (
     *("\nrun", "\nrounds", "\npushes", "staleness\nmean, max", "\nequal"),
@@ -180,10 +181,6 @@ def _replay(options: ReplayOptions, network: NamedNetwork | None) -> bool:
 
 
 def _print_table(console: Console, replays: Sequence[Replayed]) -> None:
-    from rich.text import Text
-
-    from bench.output.tables import plain_table, print_table
-
     table = plain_table(*HEADERS, narrow=True)
     table.columns[4].no_wrap = False  # else "up to rounding" leaves no room for the name
     for replayed in replays:

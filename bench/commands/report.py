@@ -7,6 +7,8 @@ from pathlib import Path
 from bench.harness.root import communicator
 from bench.options import Options
 from bench.options.flags import add_result_folder
+lazy from bench.output.console import open_console
+lazy from bench.run.report import write_report
 
 
 @dataclass(frozen=True)
@@ -26,7 +28,4 @@ def report(options: ReportOptions) -> None:
     with communicator() as comm:
         first = comm.rank == 0
     if first:
-        from bench.output.console import open_console
-        from bench.run.report import write_report
-
         open_console().print(f"written: {write_report(options.out)}", markup=False, soft_wrap=True)

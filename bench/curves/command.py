@@ -22,11 +22,11 @@ from bench.options.questions import QuestionOptions
 from bench.output.numbers import count
 from bench.predictions.selection import Row, select_rows
 from bench.question import Experiment, Request
+lazy from bench.curves.judging import RowJudge
+lazy from bench.curves.output import Output
+lazy from bench.curves.rows import PackedRow
 
 if TYPE_CHECKING:
-    from bench.curves.judging import RowJudge
-    from bench.curves.output import Output
-    from bench.curves.rows import PackedRow
     from bench.predictions.planning import Baseline
     from mpiddl.comm.mpi import MPICommunicator
 
@@ -74,8 +74,6 @@ def train_rows(
 
     @cache
     def judge() -> RowJudge:
-        from bench.curves.judging import RowJudge  # imports SymPy
-
         return RowJudge(options)
 
     def check(trained: _TrainedRow) -> PackedRow:

@@ -3,7 +3,11 @@
 from collections.abc import Iterator, Sequence
 from itertools import count
 from math import ceil
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
+
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
+lazy from matplotlib.ticker import LogLocator
 
 from bench.curves.comparison import PALETTE, MeanCurve, gap_name, mean_curves
 from bench.harness.families import FAMILIES, method_and_variant
@@ -12,10 +16,6 @@ from bench.report.pictures import line_style, positive_values
 from bench.report.results import ResultFolder
 from bench.report.slides import light_colour
 from mpiddl.system.inputs.errors import escaped
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
 
 PANEL_SIZE = 6.4, 3.5  # inches
 TITLE_HEIGHT = 0.9  # inches, as is the next
@@ -46,8 +46,6 @@ def _families(curves: Sequence[MeanCurve]) -> list[Group]:
 
 def _draw_curves(groups: Sequence[Group], problem: str, error_name: str) -> Figure:
     """Return the loss against the steps, with a panel for each group."""
-    from matplotlib.figure import Figure
-
     columns = min(len(groups), 2)
     rows = ceil(len(groups) / columns)
     width, height = PANEL_SIZE
@@ -73,8 +71,6 @@ def _draw_curves(groups: Sequence[Group], problem: str, error_name: str) -> Figu
 
 
 def _draw_panel(axes: Axes, curves: Sequence[MeanCurve]) -> None:
-    from matplotlib.ticker import LogLocator
-
     styles = (line_style(PALETTE, index) for index in count())
     has_predictions = any(curve.predicted is not None for curve in curves)
     for curve in curves:

@@ -27,10 +27,13 @@ from bench.output.console import Progress
 from bench.predictions.selection import read_sources
 from bench.question import Experiment, Request
 from mpiddl.errors import ConfigurationError
+lazy from bench.fastest.caption import describe
+lazy from bench.fastest.judging import judge_cluster
+lazy from bench.fastest.output import Output
+lazy from bench.fastest.record import SpeedupRecord
+lazy from bench.fastest.selection import select_setting
 
 if TYPE_CHECKING:
-    from bench.fastest.output import Output
-    from bench.fastest.record import SpeedupRecord
     from mpiddl.comm.mpi import MPICommunicator
 
 T = TypeVar("T")
@@ -47,9 +50,6 @@ def speedup_table(
     execute: Executor, progress: Progress, seed: int, quick: bool, setting: Setting | None = None
 ) -> list[SpeedupRecord]:
     """Return a record for each method on each cluster; by default, for the main job's setting."""
-    from bench.fastest.caption import describe
-    from bench.fastest.judging import judge_cluster  # imports SymPy
-
     setting = setting or default_setting(quick)
     progress.stage("comparing methods on clusters", 1)
     step_size, targets = _targets(execute, setting, seeds=range(seed, seed + setting.seeds))
@@ -107,8 +107,6 @@ def requested_setting(comm: MPICommunicator, options: QuestionOptions) -> Settin
     setting = None
 
     def select() -> None:
-        from bench.fastest.selection import select_setting
-
         nonlocal setting
         (source,) = read_sources(options, hosts) if options.problems else [PROBLEM]
         setting = select_setting(options, source)

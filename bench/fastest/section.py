@@ -1,7 +1,8 @@
 """The report's section on the table of speed-ups: its table, and a bar chart for each cluster."""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING
+
+lazy from matplotlib.figure import Figure
 
 from bench.fastest import table
 from bench.fastest.record import SpeedupRecord
@@ -11,9 +12,6 @@ from bench.report.markup import Markup, Section, element, intro, join
 from bench.report.pictures import embed, placeholder, plot_style
 from bench.report.results import ResultFolder
 from bench.report.tables import badge, data_table, scrollable
-
-if TYPE_CHECKING:
-    from matplotlib.figure import Figure
 
 CAPTION = "Speed-up over synchronous SGD, on a log scale. Dots are seeds; winners are orange."
 FIGURE_WIDTH = 10.8  # inches
@@ -61,8 +59,6 @@ def section(records: Sequence[SpeedupRecord], with_plots: bool) -> Markup:
 
 def draw(records: Sequence[SpeedupRecord], colour: Callable[[str], str]) -> Figure:
     """Return a panel for each cluster. `colour` maps the report's names of colours to values."""
-    from matplotlib.figure import Figure
-
     methods = [*by_method(records)]
     clusters = table.clusters(records)
     size = FIGURE_WIDTH, MARGINS + ROW_HEIGHT * len(methods)

@@ -24,6 +24,7 @@ from mpiddl.problems import Problem, problem
 from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.train import Run
 from mpiddl.variant import Variant
+lazy from bench.inputs.datasets import read
 
 FORMAT = 3  # increment it when a key or its meaning changes, and extend `migrate`
 REMEDY = "write it again with python -m mpiddl bench --out DIR"
@@ -154,8 +155,6 @@ def load(path: Path) -> Recording:
 def _problem(saved: _RecordingSchema, folder: Path) -> Problem:
     if not saved.dataset:
         return problem(saved.problem, saved.n, saved.seed, **saved.options)
-    from bench.inputs.datasets import read
-
     options = {name: value for name, value in saved.options.items() if name not in ("loss", "data")}
     data = read(folder / Path(saved.dataset).name, scaling=options.pop("features", "standardised"))
     return data.problem(saved.n, saved.seed, **options)

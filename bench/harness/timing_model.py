@@ -5,7 +5,7 @@ the run, as if an accelerator did the work. The loss is 0, so evaluation takes n
 """
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
@@ -13,9 +13,6 @@ from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.layout import Layout
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Constants, Event
 from mpiddl.problems.base import BaseProblem
-
-if TYPE_CHECKING:
-    pass
 
 
 class ConstantGradient(BaseProblem):

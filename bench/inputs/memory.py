@@ -13,6 +13,7 @@ from bench.inputs.dataset import Dataset
 from bench.inputs.sharing import can_share, host_communicator
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.host_memory import free_bytes, process_sizes
+lazy from theory.curves.prediction import is_too_large
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -74,8 +75,6 @@ class MemoryDemand(NamedTuple):
 
     def _largest_phase(self, data: Dataset, host: Host, checkers: int) -> float:
         """Return the most bytes that are held for a while: to scale, check, predict or run laws."""
-        from theory.curves.prediction import is_too_large  # only rank 0 needs it
-
         scaling = TEMPORARY_COPIES * data.features.nbytes
         copies_of_row = self.workers if self.is_replicated else 1  # in all shards together
         check = scaling * copies_of_row / self.workers  # works on one shard at a time

@@ -3,7 +3,6 @@
 from dataclasses import replace
 from functools import partial
 from itertools import groupby, islice
-from typing import TYPE_CHECKING
 
 from bench.harness.pool import map_on_ranks
 from bench.harness.root import from_root
@@ -14,16 +13,13 @@ from bench.predictions.selection import select_rows
 from bench.predictions.tables import ProblemTable
 from bench.question import Experiment, Request
 from mpiddl.errors import ConfigurationError
-
-if TYPE_CHECKING:
-    from bench.laws.output import Output
-    from bench.laws.record import LawRecord
-    from mpiddl.arrays import Array
+lazy from bench.laws.judging import judge_law, plan_laws
+lazy from bench.laws.output import Output
+lazy from bench.laws.record import LawRecord
+lazy from mpiddl.arrays import Array
 
 
 def _plan_laws(table: ProblemTable) -> tuple[dict[str, list[LawRun]], dict[str, str]]:
-    from bench.laws.judging import plan_laws  # imports SymPy
-
     return plan_laws(table)
 
 
@@ -34,8 +30,6 @@ def measure_laws(runner: JobRunner, table: ProblemTable, output: Output | None) 
     planned, left_out = from_root(comm, partial(_plan_laws, table))
 
     def judge(task: tuple[str, list[Array]]) -> LawRecord:
-        from bench.laws.judging import judge_law  # imports SymPy
-
         name, samples = task
         return judge_law(table, name, planned[name], samples)
 

@@ -4,7 +4,6 @@ from argparse import ArgumentParser as Parser
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from bench.harness.variants import DEFAULT_PROBLEMS
 from bench.options import Options
@@ -12,10 +11,9 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problems
 from mpiddl.problems.datasets import SCALINGS
 from mpiddl.registry import unknown_message
-
-if TYPE_CHECKING:
-    from bench.inputs.dataset import Dataset
-    from bench.inputs.memory import Host
+lazy from bench.inputs.dataset import Dataset
+lazy from bench.inputs.datasets import read
+lazy from bench.inputs.memory import Host, MemoryDemand, check_memory
 
 
 @dataclass(frozen=True)
@@ -60,10 +58,6 @@ def read_problems(
     The data must fit into the memory of the `hosts`, which has one entry for each rank, while
     `variants` are trained on it.
     """
-    from bench.inputs.dataset import Dataset  # deferred: parsing needs none of these
-    from bench.inputs.datasets import read
-    from bench.inputs.memory import MemoryDemand, check_memory
-
     sources: dict[str, str | Dataset] = {}
     for text in options.problems or DEFAULT_PROBLEMS:
         if text in problems:

@@ -18,11 +18,12 @@ from functools import partial
 from itertools import takewhile
 from pathlib import Path
 from threading import Event, Lock, Thread
-from typing import TYPE_CHECKING, TextIO
+from typing import TextIO
 
-if TYPE_CHECKING:
-    from rich.console import Console
-
+lazy from rich.console import Console
+lazy from rich.control import Control
+lazy from rich.segment import ControlType
+lazy from rich.text import Text
 
 # Process names as in /proc, truncated to 15 characters.
 LAUNCHERS = {
@@ -83,7 +84,6 @@ def open_terminal() -> TextIO | None:
 
 def open_console() -> Console:
     """Return a rich console on the terminal of the run, or a plain one on standard output."""
-    from rich.console import Console
 
     class PipeConsole(Console):
         def on_broken_pipe(self) -> None:
@@ -146,8 +146,6 @@ class Progress:
         too_soon = now < self._drawn_at + REDRAW_SECONDS
         if self._console is None or not self._console.is_terminal or too_soon:
             return
-        from rich.text import Text
-
         filled = BAR_WIDTH * min(self._done, self._total) // max(self._total, 1)
         line = Text.assemble(
             f"{self._name} ",
@@ -198,9 +196,6 @@ class Progress:
 
     def _erase(self) -> None:
         if self._drawn_at and self._console is not None:
-            from rich.control import Control
-            from rich.segment import ControlType
-
             erase = Control(ControlType.CARRIAGE_RETURN, (ControlType.ERASE_IN_LINE, 2))
             self._console.control(erase)
             self._drawn_at = 0.0

@@ -11,15 +11,13 @@ Format  Google, "Trace Event Format": complete events, "ph": "X", with "ts" and 
 import json
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from bench.output.files import write_text
 from mpiddl.architecture.server_messages import PUSH_TAG
 from mpiddl.errors import ConfigurationError
 from mpiddl.train import Run
-
-if TYPE_CHECKING:
-    from mpiddl.comm.simulated import Span
+lazy from mpiddl.comm.simulated import Span
 
 # the ids of tracks
 SEND = 0

@@ -41,6 +41,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
+lazy import tomllib
 
 from bench.perfmodel.speeds import BITS_PER_BYTE, SPEED, bits_per_second
 from mpiddl.comm.simulated import Network
@@ -48,6 +49,8 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.registry import fold_name, unknown_message
 from mpiddl.system.inputs.errors import check_size, escaped
 from mpiddl.system.validation import MAX_WORKERS, require_at_most
+lazy from mpiddl.system.inputs.fields import with_valid_escapes
+lazy from mpiddl.system.inputs.tables import read_text
 
 
 class Fabric(Protocol):
@@ -313,11 +316,6 @@ def bundled_clusters() -> dict[str, Path]:
 
 def read(path: Path) -> Cluster:
     """Read a cluster from the TOML file `path`."""
-    import tomllib  # needed on one rank only
-
-    from mpiddl.system.inputs.fields import with_valid_escapes
-    from mpiddl.system.inputs.tables import read_text
-
     text = with_valid_escapes(read_text(path, MAX_FILE_BYTES))
     check_size(path, text.count("."), 2_000, "dots")  # tomllib is quadratic in a dotted key
 

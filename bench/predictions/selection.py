@@ -27,6 +27,7 @@ from bench.predictions import tables
 from bench.predictions.tables import ProblemTable
 from mpiddl import stragglers
 from mpiddl.errors import ConfigurationError
+lazy from bench.predictions.planning import share_left, table_step_size, variant_plan
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -62,8 +63,6 @@ def read_sources(options: QuestionOptions, hosts: Sequence[Host] = ()) -> list[s
 
 def _step_size(table: ProblemTable, specs: Sequence[VariantSpec]) -> float:
     """Return the table's step size, or the one that its rows all set, if `bsp` learns with it."""
-    from bench.predictions.planning import share_left, table_step_size, variant_plan  # SymPy
-
     own = {variant_plan(table, spec, grid=None).grid[0] for spec in specs if spec.own_sgd}
     if len(own) == 1 and all(spec.has_optimizer for spec in specs):
         (step_size,) = own

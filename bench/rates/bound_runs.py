@@ -6,7 +6,7 @@ optimum, and has noise and different data at once, so that no term of a bound va
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
@@ -27,9 +27,7 @@ from bench.rates.training import (
 from mpiddl.arrays import Array
 from mpiddl.errors import MpiddlError
 from mpiddl.problems import GRAD_READY, Event
-
-if TYPE_CHECKING:
-    from theory.testbed.weights import GradientWeights
+lazy from theory.testbed.weights import GradientWeights
 
 STEP_SIZES = tuple((2.0 ** np.arange(-11, -0.9, 1 / 2)).tolist())  # the theorems admit some
 SAMPLES = 32
@@ -176,8 +174,6 @@ def _order_of_gradients(run: BoundRun, problem: _RecordingProblem) -> GradientWe
         return None
     if training.lag_rounds:
         return weights_of_gradients(training)
-
-    from theory.testbed.weights import GradientWeights  # imports SymPy
 
     # All weights are 1. The other constants follow by counting, and need no coefficients.
     by_arrival = Iterate.SERVER in run.iterates

@@ -1,16 +1,14 @@
 """The library's errors under their theorems' bounds, for the report, the manual and a lecture."""
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import numpy as np
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
+lazy from matplotlib.lines import Line2D
 
 from bench.output.schema import CONVEX, NONCONVEX, STRONGLY_CONVEX, BoundCurve, ExponentRecord
 from bench.rates.table import PICTURED_ROWS
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
 
 TITLE = "The library's error (solid) and its theorem's bound (dashed)"
 SUBTITLE = (
@@ -43,9 +41,6 @@ def pictured_curves(records: Sequence[ExponentRecord]) -> dict[str, dict[str, Bo
 
 def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Figure:
     """Return the picture of the `pictured_curves`. `colour` maps the report's colours to values."""
-    from matplotlib.figure import Figure
-    from matplotlib.lines import Line2D
-
     curves = pictured_curves(records)
     figure = Figure(figsize=SIZE, facecolor=colour("paper"))
     panels = figure.subplots(ncols=len(curves), squeeze=False, gridspec_kw=MARGINS)[0]

@@ -7,7 +7,7 @@ library with each row's recursion. Rank 0 judges a row as soon as all its result
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, TypeAlias, cast
+from typing import TypeAlias, cast
 
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.pool import rank_pool
@@ -24,11 +24,10 @@ from bench.rates.training import (
     simulate_training,
     train_under_mpi,
 )
-
-if TYPE_CHECKING:
-    from bench.predictions.checks import Check
-    from bench.rates.judging import RowStudy
-    from bench.rates.output import Output
+lazy from bench.predictions.checks import Check
+lazy from bench.rates.judging import RowStudy
+lazy from bench.rates.output import Output
+lazy from bench.rates.recursions import check_library
 
 MAX_RANKS = MANY_WORKERS + 1  # of a short run, with its server
 Result: TypeAlias = "Measurement | BoundMeasurement | dict[str, Check]"
@@ -47,8 +46,6 @@ def library_jobs(methods: Sequence[Method], seed: int, ranks: int) -> list[Job]:
 
 def plan_row(method: Method, seed: int, ranks: int = 1) -> RowStudy:
     """Return the theorems and the trainings of a row, in a job of that many ranks."""
-    from bench.rates.judging import RowStudy  # builds the theorems
-
     experiments = EXPERIMENTS[method.name]
     if method.name == MPI_ROW and ranks >= MIN_MPI_WORKERS:
         experiments = tuple(
@@ -103,8 +100,6 @@ def _simulated(study: RowStudy) -> list[Training]:
 
 def _tasks(study: RowStudy, short_runs: Outcomes) -> list[Task]:
     """Return the work of a row that needs only one process."""
-    from bench.rates.recursions import check_library  # imports SymPy
-
     own_runs = {setting: short_runs[setting] for setting in study.method.settings}
     return [
         *(partial(simulate_training, training) for training in _simulated(study)),

@@ -5,9 +5,12 @@ axes show multiples of the first run's values, so that all terms fit, and only t
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
+lazy from matplotlib.ticker import FuncFormatter, LogLocator
 
 from bench.output.schema import (
     CONVEX,
@@ -19,10 +22,6 @@ from bench.output.schema import (
 )
 from bench.rates import table
 from mpiddl.arrays import Array
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
 
 METHODS_PER_LINE = 3
 METHOD_WIDTH = 3.6  # inches, as is the height
@@ -43,8 +42,6 @@ class Series(NamedTuple):
 
 def draw(records: Sequence[ExponentRecord], colour: Callable[[str], str]) -> Figure:
     """Return the picture. `colour` maps the report's names of colours to values."""
-    from matplotlib.figure import Figure
-
     rows = by_method([record for record in records if record.measured is not None])
     lines = len(rows) // METHODS_PER_LINE + 1  # with room for the legend
     size = METHOD_WIDTH * METHODS_PER_LINE, METHOD_HEIGHT * lines
@@ -112,8 +109,6 @@ def _in_n_and_x(cell: Sequence[ExponentRecord]) -> Iterator[Series]:
 def _draw_panel(
     axes: Axes, series: Sequence[Series], label: str, colour: Callable[[str], str]
 ) -> None:
-    from matplotlib.ticker import FuncFormatter, LogLocator
-
     for record, multiples, slope in series:
         term_colour = colour("blue" if record.term == LEADING else "orange")
         axes.plot(multiples, multiples**slope, color=term_colour, linewidth=0.8)

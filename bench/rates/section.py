@@ -1,7 +1,9 @@
 """The report's section on the table of rates."""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
+
+lazy from matplotlib.figure import Figure
 
 from bench.output.files import BOUNDS_PICTURE
 from bench.output.schema import EXPONENTIAL, ExponentRecord, by_method
@@ -12,9 +14,6 @@ from bench.report.pictures import embed, placeholder, plot_style
 from bench.report.results import ResultFolder
 from bench.report.slides import light_colour
 from bench.report.tables import badge, data_table, scrollable
-
-if TYPE_CHECKING:
-    from matplotlib.figure import Figure
 
 Draw: TypeAlias = Callable[[Sequence[ExponentRecord], Callable[[str], str]], "Figure"]
 

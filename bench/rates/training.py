@@ -21,11 +21,14 @@ from mpiddl.problems import Problem
 from mpiddl.system.validation import ConvergenceWarning
 from mpiddl.train import Run, raise_if_diverged, rank_program, simulate
 from mpiddl.variant import Variant
+lazy from bench.predictions.translate import algorithm_of
+lazy from theory.curves.algorithm import Algorithm
+lazy from theory.curves.orders import ArrivalOrder
+lazy from theory.curves.weights import gradient_weights
+lazy from theory.testbed.weights import GradientWeights
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
-    from theory.curves.algorithm import Algorithm
-    from theory.testbed.weights import GradientWeights
 
 # Simulated seconds of a step. The pauses differ, so only a staleness bound keeps the halves level.
 STEP_SECONDS = 1e-2
@@ -157,17 +160,12 @@ def designed_arrivals(job: Run, lead: int) -> arrivals.Arrivals:
 
 def algorithm_of_training(training: Training) -> Algorithm:
     """Return the description of a training, from which theory takes its constants."""
-    from bench.predictions.translate import algorithm_of  # imports SymPy
-
     return algorithm_of(library_run(training, _problem(training)))
 
 
 def weights_of_gradients(training: Training) -> GradientWeights:
     """Return the weights that theory computes from the first `lag_rounds` of the arrival order."""
     # These import SymPy, which a rank that only trains does not need.
-    from theory.curves.orders import ArrivalOrder
-    from theory.curves.weights import gradient_weights
-
     rounds = training.lag_rounds
     shortened = training._replace(horizons=(rounds,))
     job = library_run(shortened, _problem(shortened))

@@ -17,6 +17,9 @@ from itertools import count
 from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
+lazy from matplotlib import style
+lazy from matplotlib.figure import Figure
+lazy from matplotlib.ticker import FuncFormatter, LogLocator, MaxNLocator, NullLocator
 
 from bench.output.numbers import FORMATS
 from bench.report.markup import STYLE, Markup, element, join
@@ -279,14 +282,10 @@ def can_draw() -> bool:
 
 def plot_style(settings: Mapping[str, Any] = RC_PARAMS) -> AbstractContextManager[None]:
     """Return the context in which commands draw and save, with `settings` and no matplotlibrc."""
-    from matplotlib import style
-
     return style.context(["default", dict(settings)])
 
 
 def _figure(axes: Axes, width: float = PLOT_WIDTH, height: float = PLOT_HEIGHT) -> tuple[Any, Any]:
-    from matplotlib.figure import Figure
-
     figure = Figure(figsize=(width, height))
     ax = figure.add_axes((0.135, 0.17, 0.805, 0.72))
     ax.patch.set_visible(False)
@@ -310,8 +309,6 @@ def _figure(axes: Axes, width: float = PLOT_WIDTH, height: float = PLOT_HEIGHT) 
 
 def set_ticks(axis: Any, log: bool, unit: str, integer: bool) -> None:
     """Choose ticks for the current range of `axis`."""
-    from matplotlib.ticker import FuncFormatter, LogLocator, MaxNLocator, NullLocator
-
     low, high = axis.get_view_interval()
     if log and high > MIN_LOG_RATIO * low:
         between = (subs for span, subs in LOG_TICKS if high < span * low)

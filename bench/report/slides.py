@@ -4,14 +4,13 @@ import re
 import warnings
 from collections.abc import Iterable
 from io import StringIO
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy from matplotlib.figure import Figure
 
 from bench.output.files import PICTURE_CREATOR
 from bench.report.markup import STYLE
 from bench.report.pictures import RC_PARAMS, plot_style
-
-if TYPE_CHECKING:
-    from matplotlib.figure import Figure
 
 # A user's names may have dollar signs, which are no formulas.
 SETTINGS: dict[Any, Any] = RC_PARAMS | {"font.size": 11.0, "text.parse_math": False}

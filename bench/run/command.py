@@ -27,14 +27,17 @@ from bench.run.claims import RequestedClaims
 from bench.run.options import RunOptions
 from bench.run.questions import prepare
 from bench.run.replacing import check_run_folder
+lazy from bench.compare.cells.results import CellResults
+lazy from bench.compare.cells.runs import CellSettings, CellSweep
+lazy from bench.compare.cells.tuning import tune_and_train
+lazy from bench.rates.of_variants.command import measure_variants
+lazy from bench.report.markup import Markup
+lazy from bench.report.pictures import Drawing
+lazy from bench.run.results import RunOutput
+lazy from mpiddl.comm.simulated import Network
 
 if TYPE_CHECKING:
-    from bench.compare.cells.runs import CellSweep
-    from bench.report.markup import Markup
-    from bench.report.pictures import Drawing
-    from bench.run.results import RunOutput
     from mpiddl.comm.mpi import MPICommunicator
-    from mpiddl.comm.simulated import Network
 
 MEASURE_ON_HOSTS = (
     "This job's step times are simulated. To measure them on these hosts, launch "
@@ -56,8 +59,6 @@ def _plan_cells(options: RunOptions, network: NamedNetwork) -> CellSweep | None:
     """Return the validated runs of the twelve cells, if this run includes them."""
     if not options.compares_cells:
         return None
-    from bench.compare.cells.runs import CellSettings, CellSweep  # only --full needs them
-
     runs = CellSweep(CellSettings(network.network, seed=options.seed))
     validate_jobs(runs.tuning_jobs())
     return runs
@@ -67,12 +68,8 @@ def _compare_cells(
     runner: JobRunner, runs: CellSweep, network: NamedNetwork, results: RunOutput | None
 ) -> None:
     """Train, print and save the twelve cells; collective."""
-    from bench.compare.cells.tuning import tune_and_train
-
     choice = tune_and_train(runner, runs, target=None)
     if results is not None:
-        from bench.compare.cells.results import CellResults
-
         results.add_cells(CellResults(runs, choice, runner.outcomes, network.name))
 
 
@@ -130,8 +127,6 @@ def _run_parts(
 
     results = None
     if console is not None:
-        from bench.run.results import RunOutput
-
         results = RunOutput(options, console, machine, network)
         for experiment in experiments.values():
             for notice in experiment.notices(options.out):
@@ -174,8 +169,6 @@ def run(options: RunOptions) -> None:
         exclusive_folder(comm, options.out),
     ):
         if options.measures_variants:
-            from bench.rates.of_variants.command import measure_variants  # only used here
-
             measure_variants(comm, options, with_folder)
             return
 

@@ -1,16 +1,13 @@
 """The table of schedules in the main job: simulations that the ranks of a pool share."""
 
-from typing import TYPE_CHECKING
-
 from bench.harness.pool import map_on_ranks
 from bench.harness.runner import JobRunner
 from bench.question import Experiment, Request
 from mpiddl.comm.simulated import Network
-
-if TYPE_CHECKING:
-    from bench.schedules.methods import Setting
-    from bench.schedules.output import Output
-    from bench.schedules.table import ScheduleRecord
+lazy from bench.schedules.measuring import simulate_method
+lazy from bench.schedules.methods import METHODS, Setting, columns
+lazy from bench.schedules.output import Output
+lazy from bench.schedules.table import ScheduleRecord
 
 WORKERS = 4  # the messages to simulate grow with the square of this
 QUICK_WORKERS = 2
@@ -21,15 +18,11 @@ LINK = Network(MESSAGE_SECONDS, 0.8e-6)  # for models with a thousandth of the e
 
 def simulations(workers: int) -> list[tuple[str, Setting]]:
     """Return the method and the setting of each cell of the table."""
-    from bench.schedules.methods import METHODS, columns
-
     settings = columns(workers, LINK, dedicated_servers=True)
     return [(method, setting) for setting in settings for method in METHODS]
 
 
 def _simulate(task: tuple[str, Setting]) -> ScheduleRecord:
-    from bench.schedules.measuring import simulate_method  # only on the ranks that work
-
     return simulate_method(*task)
 
 

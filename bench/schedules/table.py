@@ -2,12 +2,13 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+
+lazy from rich.console import Console
+lazy from rich.text import Text
 
 from bench.harness.timelines.bars import Timeline
-
-if TYPE_CHECKING:
-    from rich.console import Console
+lazy from bench.output.tables import plain_table, print_table
 
 # How far a step may be from its prediction, on either side. Real links and timers vary more.
 TOLERANCES = {"simulator": 0.05, "mpi": 0.10}
@@ -119,10 +120,6 @@ def failures(records: Sequence[ScheduleRecord]) -> list[str]:
 
 def print_schedules(console: Console, records: Sequence[ScheduleRecord]) -> None:
     """Print the table, and below it what does not hold."""
-    from rich.text import Text  # rank 0 only
-
-    from bench.output.tables import plain_table, print_table
-
     console.print(Text("\n".join(["", *explanation(records)])), soft_wrap=True)
     for title, rows in tables_by_model(records).items():
         table = plain_table(*HEADERS, ruled=False)

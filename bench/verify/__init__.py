@@ -13,7 +13,7 @@ import json
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from bench.harness.header import print_header
 from bench.harness.jobs import Job, validate_jobs
@@ -25,9 +25,11 @@ from bench.verify.runs import build
 from bench.verify.spec import TrialSpec
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.malloc import TRIAL_TRIM_THRESHOLD, retain_freed_memory
-
-if TYPE_CHECKING:
-    from theory.verify.report import TrialResult
+lazy from bench.verify.judging import judge_recursion, judge_run
+lazy from bench.verify.report import report
+lazy from bench.verify.selection import select, trial_specs
+lazy from theory.verify.report import TrialResult
+lazy from theory.verify.suite import TRIALS
 
 RESULT_FILES = {"theory-report.json": json_keys("machine theorems")}
 
@@ -67,10 +69,6 @@ def verify(options: VerifyOptions) -> None:
             recursions = runner.divide("inequalities on the recursions", judge, [*specs])
 
         if console is not None:
-            from bench.verify.judging import judge_run
-            from bench.verify.report import report
-            from bench.verify.selection import trial_specs
-
             console.print("comparing the runs with their algorithms in NumPy")
             outcomes = merged.outcomes(outcomes)
             results = [
@@ -99,15 +97,10 @@ def verify(options: VerifyOptions) -> None:
 
 # These import SymPy, which only the ranks that call them should load.
 def _select(options: VerifyOptions) -> dict[int, TrialSpec]:
-    from bench.verify.selection import select
-
     return select(options.only, options.quick)
 
 
 def _judge_recursion(index: int, seed: int) -> TrialResult:
-    from bench.verify.judging import judge_recursion
-    from theory.verify.suite import TRIALS
-
     return judge_recursion(TRIALS[index], seed)
 
 

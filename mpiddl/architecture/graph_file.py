@@ -12,17 +12,13 @@ Ranks are numbered from 0, or from 1 if the edges name n and not 0.
 
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import TYPE_CHECKING
 
 import numpy as np
 
 from mpiddl.architecture.weights import TOLERANCE, Matrix, adjacency, column_stochastic, metropolis
 from mpiddl.system.inputs.errors import file_error
 from mpiddl.system.inputs.loading import load, notify
-
-if TYPE_CHECKING:
-    from mpiddl.system.inputs.graphs import GraphFile
-
+lazy from mpiddl.system.inputs.graphs import GraphFile, read_graph
 
 MAX_SINKHORN_STEPS = 10_000
 MAX_SINKHORN_WORK = 10**9  # matrix entries over all steps
@@ -39,14 +35,10 @@ class FromFile:
 
     def matrix(self, n: int) -> Matrix:
         """Return W (n, n), or raise ConfigurationError if the file holds no graph of `n` ranks."""
-        from mpiddl.system.inputs.graphs import read_graph  # deferred: rarely needed
-
         return _matrix(load(read_graph, self.path), n).copy()
 
     def notify_of_one_way_edges(self, n: int) -> None:
         """Say so if edges that may be meant as directed are used in both directions."""
-        from mpiddl.system.inputs.graphs import read_graph
-
         _notify_of_one_way_edges(load(read_graph, self.path), n)
 
 

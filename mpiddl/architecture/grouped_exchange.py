@@ -18,7 +18,7 @@ from collections.abc import Callable, Generator
 from copy import copy
 from dataclasses import dataclass, replace
 from math import nan
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from mpiddl.architecture import Architecture, ExchangeContext
 from mpiddl.architecture.grouped import within_group
@@ -34,10 +34,8 @@ from mpiddl.event_log import RecorderProtocol
 from mpiddl.optim import apply_optimizer
 from mpiddl.replica import BucketState, Exchange
 from mpiddl.synchronization import Synchronization
-
-if TYPE_CHECKING:  # so that an all-reduce loads no servers
-    from mpiddl.architecture.server_messages import Server
-    from mpiddl.architecture.worker import ServerExchange
+lazy from mpiddl.architecture.server_messages import Server
+lazy from mpiddl.architecture.worker import ServerExchange
 
 
 def require_whole_rounds(

@@ -20,6 +20,7 @@ from mpiddl.architecture.weights import (
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Registry
 from mpiddl.system.validation import MAX_GRAPH_RANKS, require_at_most
+lazy from mpiddl.architecture.graph_file import FromFile
 
 __all__ = [
     "WEIGHTS",
@@ -79,8 +80,6 @@ def find_topology(graph: str) -> Topology:
     if not is_path(graph):
         found: Topology = topologies.parse(graph.replace(";", ","))
         return found
-    from mpiddl.architecture.graph_file import FromFile  # lazy import: rarely needed
-
     return FromFile(graph)
 
 

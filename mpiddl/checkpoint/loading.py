@@ -24,6 +24,7 @@ from mpiddl.checkpoint.stored_arrays import FLAT_MODEL, ArchivedArray, read_tree
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError
+lazy from mpiddl.checkpoint.resize import SavedJob
 
 
 def load(core: Core, loop: TrainingLoop, path: str, known: KnownCheckpoints) -> Task[None]:
@@ -174,8 +175,6 @@ class _Checkpoint(ExitStack):
                 tree["core"], self.manifest["settings"], self.stored
             )
         if self.resizes:
-            from mpiddl.checkpoint.resize import SavedJob  # lazy: it imports most architectures
-
             self.saved_job = SavedJob(self.architecture, trees, archives)
             self.callback(self.saved_job.close)
         else:

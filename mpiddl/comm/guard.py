@@ -22,6 +22,7 @@ from enum import IntEnum
 from math import inf
 from types import TracebackType
 from typing import NamedTuple, NoReturn
+lazy import traceback
 
 import numpy as np
 from mpi4py import MPI
@@ -216,8 +217,6 @@ def _report(error: BaseException | None, where: str) -> None:
     elif isinstance(error, KeyboardInterrupt | MpiddlError):
         text = error_message(error, where)
     else:
-        import traceback  # lazy import: only needed for errors
-
         assert error is not None
         text = f"mpiddl: failed{where}\n" + "".join(traceback.format_exception(error)).rstrip()
     sys.stdout.flush()

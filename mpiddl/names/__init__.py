@@ -24,6 +24,9 @@ from mpiddl.registry import closest_name, fold_name, split_arguments
 from mpiddl.system.validation import require_at_most
 from mpiddl.variant import Variant
 from mpiddl.variant.spelling import MAX_LENGTH, OPTIMIZER, REGISTRIES, part_position, split
+lazy from mpiddl.names.mentions import mentions_of
+lazy from mpiddl.recipes.ladder import RUNGS
+lazy from mpiddl.rules import SHIPPED
 
 
 class EntryPoint(Enum):
@@ -72,8 +75,6 @@ def resolve(text: str, entry: EntryPoint) -> Meaning:
     if entry is EntryPoint.BENCH and (full_text := _short_name(text)):
         return Meaning(full_text)
     if entry is EntryPoint.PYTORCH:
-        from mpiddl.recipes.ladder import RUNGS  # lazy import: no other entry point needs it
-
         if rung := RUNGS.get(text.strip().lower()):
             return Meaning(rung.variant, outer=rung.outer)
 
@@ -168,10 +169,6 @@ def _refuse_as_part(recipe: str) -> NoReturn:
 
 def _unknown_name(kind: str, typed: str, entry: EntryPoint) -> str:
     """Return the message for a name without a meaning: the closest one, and what takes that."""
-    from mpiddl.names.mentions import mentions_of  # lazy imports: only needed for errors
-    from mpiddl.recipes.ladder import RUNGS
-    from mpiddl.rules import SHIPPED
-
     # What to add about each name. Of two that are spelt alike, the later one counts.
     remarks = {}
     for name in SHIPPED:

@@ -5,6 +5,7 @@ Sources and licences: data/LICENSE-data.md.
 
 import os
 from typing import Any, NamedTuple
+lazy import lzma
 
 import numpy as np
 
@@ -40,8 +41,6 @@ def load(name: str) -> Dataset:
 
 def load_text(name: str) -> tuple[Array, str]:
     """Return the text `name` as character indices, uint8 (m,), and its alphabet."""
-    import lzma  # deferred: most runs use no text
-
     with lzma.open(_file(name, ".txt.xz")) as file:
         alphabet, numbers = np.unique(np.frombuffer(file.read(), np.uint8), return_inverse=True)
     return numbers.astype(np.uint8), alphabet.tobytes().decode("ascii")

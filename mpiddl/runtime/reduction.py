@@ -28,6 +28,8 @@ from mpiddl.devices import device_of, is_array
 from mpiddl.errors import BufferMismatch, ConfigurationError
 from mpiddl.runtime import shutdown
 from mpiddl.runtime.failures import Failures, require_same_failures, seen_failures
+lazy from mpiddl.runtime.deadlock import collective_call
+lazy from mpiddl.runtime.pauses import meet
 
 MAX_NATIVE_BYTES = 16 << 10  # up to which `auto` calls MPI_Allreduce, without shared memory
 ARGUMENTS = "the shape, dtype, op and collective of allreduce"
@@ -108,8 +110,6 @@ def _guarded_allreduce(x: Array, comm: Any, op: object, collective: str, out: Ar
 def _during_training(call: str, comm: object) -> AbstractContextManager[None]:
     """Let asynchronous workers take the steps that they have left; return the `call`'s context."""
     from mpiddl.comm.mpi import members_of  # lazy imports: they need MPI and the training core
-    from mpiddl.runtime.deadlock import collective_call
-    from mpiddl.runtime.pauses import meet
 
     ranks = members_of(comm)
     if sessions := [session for session in shutdown.open_sessions if session._allows_pauses]:

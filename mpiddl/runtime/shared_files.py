@@ -6,6 +6,9 @@ from typing import Any
 
 from mpiddl.architecture.topology import is_path
 from mpiddl.system.inputs.loading import Reader, read_on_rank_0
+lazy from mpiddl.schedule.timed import TimedSchedule
+lazy from mpiddl.system.inputs.graphs import read_graph
+lazy from mpiddl.system.inputs.times import read_times
 
 
 def shared_files(comm: Any, *variants: Any) -> AbstractContextManager[None]:
@@ -18,14 +21,8 @@ def shared_files(comm: Any, *variants: Any) -> AbstractContextManager[None]:
 
 
 def _files(variant: Any) -> Iterator[tuple[Reader[Any], str]]:
-    from mpiddl.schedule.timed import TimedSchedule
-
     graph = getattr(variant.architecture, "graph", None)
     if graph is not None and is_path(str(graph)):
-        from mpiddl.system.inputs.graphs import read_graph
-
         yield read_graph, str(graph)
     if isinstance(variant.schedule, TimedSchedule) and isinstance(variant.schedule.backward, str):
-        from mpiddl.system.inputs.times import read_times
-
         yield read_times, variant.schedule.backward

@@ -25,6 +25,7 @@ from mpiddl.optim import InnerOuterPair
 from mpiddl.optim.momentum import Momentum
 from mpiddl.optim.sgd import SGD
 from mpiddl.variant import Variant
+lazy from mpiddl.architecture.parameter_server import ParameterServer
 
 
 def checked_weight(weight: Any) -> float | None:
@@ -59,8 +60,6 @@ def shares_of(weights: Sequence[float | None], variant: Variant) -> tuple[float,
 
 def _obstacle(variant: Variant) -> str:
     """Return why scaled updates would not give the weighted mean, or "" if they do."""
-    from mpiddl.architecture.parameter_server import ParameterServer
-
     architecture = variant.architecture
     outer = variant.optimizers.outer
     if type(architecture) not in (AllReduce, ParameterServer, Shared):

@@ -14,6 +14,8 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import Layout
 from mpiddl.registry import ComponentSpec, is_number
+lazy from mpiddl.system.inputs.loading import load
+lazy from mpiddl.system.inputs.times import read_times, seconds_by_layer
 
 
 @dataclass(frozen=True)
@@ -47,9 +49,6 @@ class TimedSchedule(ComponentSpec):
         count = len(layout.names)
         if not isinstance(self.backward, str):
             return np.full(count, self.backward / count)
-        from mpiddl.system.inputs.loading import load  # most runs read no file
-        from mpiddl.system.inputs.times import read_times, seconds_by_layer
-
         return seconds_by_layer(load(read_times, self.backward), tuple(layout.names)).copy()
 
     def ready_times(self, layout: Layout) -> Array:

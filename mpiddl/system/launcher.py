@@ -12,6 +12,9 @@ import time
 from importlib import import_module
 from traceback import walk_stack
 from typing import Any
+lazy import subprocess
+lazy from glob import escape, glob
+lazy from sysconfig import get_path
 
 from mpiddl.errors import ConfigurationError, MpiddlError
 
@@ -196,8 +199,6 @@ def library_version() -> str:
 
     Raises ConfigurationError if mpi4py or its MPI library cannot be loaded.
     """
-    import subprocess
-
     command = [sys.executable, "-W", "ignore", "-c", VERSION_SCRIPT]
     environment = os.environ | {"MPI4PY_RC_INITIALIZE": "0"}
     child = subprocess.run(command, env=environment, capture_output=True, errors="replace")
@@ -228,8 +229,6 @@ def launch_hint(library: str) -> str:
 
 def _conda_remedy() -> str:
     """Return the remedy if pip has put a second MPI into this conda environment, else ""."""
-    from glob import escape, glob  # lazy import: only needed for errors
-    from sysconfig import get_path
 
     def installed(folder: str) -> list[str]:
         return [name for name in MPI_PACKAGES if glob(f"{escape(folder)}/{name}-[0-9]*")]

@@ -11,6 +11,8 @@ import time
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
+lazy import ctypes
+lazy from tempfile import gettempdir
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.system import launcher
@@ -57,8 +59,6 @@ class BeforeMPI:
 
 def _library_version() -> str:
     """Ask the library that mpi4py will use for its version; "" if the import is going to fail."""
-    import ctypes
-
     version = ctypes.create_string_buffer(MAX_VERSION_LENGTH)
     with suppress(AttributeError, OSError):
         if spec := find_spec("mpi4py.MPI"):
@@ -92,8 +92,6 @@ def _fit_open_mpi(ranks: int) -> None:
     needed = ranks * min(ranks * OPEN_MPI_PER_PAIR, OPEN_MPI_MAX_PER_RANK)
     if needed <= _free_space():
         return
-
-    from tempfile import gettempdir
 
     names = [f"OMPI_MCA_btl_{transport}_backing_directory" for transport in OPEN_MPI_TRANSPORTS]
     if not any(_is_set(name, "~/.openmpi/mca-params.conf") for name in names):

@@ -1,16 +1,13 @@
 """What a run does between two rounds: a checkpoint, a snapshot for the curve, and the callback."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from mpiddl.arrays import wait_until_computed
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.job import Progress, Run
 from mpiddl.runtime.record import Recorder
-
-if TYPE_CHECKING:
-    from mpiddl.train.resume import Checkpoints
+lazy from mpiddl.train.resume import Checkpoints
 
 
 class RoundObserver:

@@ -21,10 +21,7 @@ verdict      the answer
 show         the command, which also shows rules and variants
 """
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from mpiddl_extras.claims.verdict import RateVerdict
+lazy from mpiddl_extras.claims.verdict import RateVerdict, judge
 
 
 def check_rate(method: str, claim: str, given: str = "", *, seed: int = 0) -> RateVerdict:
@@ -90,6 +87,4 @@ def check_rate(method: str, claim: str, given: str = "", *, seed: int = 0) -> Ra
     seed : int
         Of the noise and the compressors in the runs.
     """
-    from mpiddl_extras.claims.verdict import judge  # lazy import: the catalogue takes a second
-
     return judge(method, claim, given, seed)

@@ -17,7 +17,7 @@ without error feedback. `require_control_fails` then lets the claim hold only if
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
+from typing import Any, Literal, Protocol, TypeVar
 
 import numpy as np
 
@@ -31,9 +31,10 @@ from mpiddl.registry import Registry
 from mpiddl.train import Run
 from mpiddl.variant import Variant
 from mpiddl_extras.experiments.judge import Subject, check_bound
-
-if TYPE_CHECKING:
-    from theory.theorem import Theorem
+lazy from theory.catalogue import THEOREMS
+lazy from theory.testbed import Quadratic
+lazy from theory.testbed.recursions.delayed import second_moments
+lazy from theory.theorem import Theorem
 
 DEFAULT_WORKERS = 8
 
@@ -134,8 +135,6 @@ def loss_gaps(outcome: Outcome) -> Array:
 
 def find_theorem(name: str) -> Theorem:
     """Return a theorem of the catalogue, which imports SymPy; for rank 0."""
-    from theory.catalogue import THEOREMS
-
     return THEOREMS[name]
 
 
@@ -152,9 +151,6 @@ def delayed_errors(
 
     Step t applies a gradient that was evaluated at iterate `read_at[t]`.
     """
-    from theory.testbed import Quadratic
-    from theory.testbed.recursions.delayed import second_moments
-
     objective = Quadratic(1, d, 1.0, sigma2, 0.0, radius, np.ones(d))
     moments = second_moments(read_at, np.full(len(read_at), step_size), objective)
     return np.asarray(moments.squares.sum(axis=1))

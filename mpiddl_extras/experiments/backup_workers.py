@@ -34,6 +34,7 @@ from mpiddl_extras.experiments.judge import (
     require_control_fails,
     worst,
 )
+lazy from theory.communication.cost.exchanges import REPLY_HEADER
 
 WORKERS = 5
 BACKUPS = 1
@@ -126,8 +127,6 @@ def _gradient_seconds(network: Network) -> float:
 
 def _round_seconds(network: Network) -> float:
     """Return t + c' (n - b) + c, the formula in the module's docstring."""
-    from theory.communication.cost.exchanges import REPLY_HEADER
-
     push = _message_seconds(network)
     reply = _message_seconds(network, REPLY_HEADER)
     return _gradient_seconds(network) + (WORKERS - BACKUPS) * reply + push

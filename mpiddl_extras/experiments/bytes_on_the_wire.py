@@ -15,6 +15,8 @@ from bench.harness.jobs import Outcomes
 from bench.harness.judge import Decision, Verdict
 from mpiddl_extras.experiments import Claim, ClaimBudget, register
 from mpiddl_extras.experiments.judge import Subject, undecided
+lazy from bench.harness.predict import cost_per_round
+lazy from bench.predictions.traffic import mean_rounds, traffic_matches
 
 if TYPE_CHECKING:
     from bench.harness.predict import Formula
@@ -34,9 +36,6 @@ class BytesOnTheWire(Claim):
 
     def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Compare all snapshots of all runs."""
-        from bench.harness.predict import cost_per_round
-        from bench.predictions.traffic import mean_rounds, traffic_matches
-
         formula = self.formula or cost_per_round
         wrong = []
         predicted = sent = runs = 0

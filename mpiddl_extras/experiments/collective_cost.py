@@ -12,7 +12,7 @@ Broken if   there is one extra message, byte or wait
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.judge import Verdict
@@ -22,10 +22,15 @@ from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl.variant import Variant
 from mpiddl_extras.experiments import Claim, ClaimBudget, make_run, register
 from mpiddl_extras.experiments.judge import Subject, check_equal
-
-if TYPE_CHECKING:
-    from theory.communication.cost import Cost, NumericCost
-
+lazy from theory.communication.cost import (
+    ALLGATHER,
+    ALLREDUCE,
+    Cost,
+    NumericCost,
+    gossip_over,
+    parameter_server,
+)
+lazy from theory.communication.wire import PAYLOAD_BYTES
 
 MIN_WORKERS = 2
 MIN_ENTRIES = 720
@@ -111,9 +116,6 @@ def _counts_match(outcome: Outcome, cost: NumericCost) -> bool:
 
 def formula(text: str, budget: ClaimBudget) -> NumericCost | None:
     """Return the cost of one round of an exchange, or None if there is no formula."""
-    from theory.communication.cost import ALLGATHER, ALLREDUCE, gossip_over, parameter_server
-    from theory.communication.wire import PAYLOAD_BYTES
-
     n = budget.workers(MIN_WORKERS)
     b = _vector_length(n)
     network = budget.network

@@ -32,6 +32,9 @@ from mpiddl_extras.experiments.judge import (
     worst,
 )
 from theory.common.choices import INITIAL_MODEL_ERROR, INITIAL_SPREAD
+lazy from theory.communication.mixing import lam
+lazy from theory.testbed.compressor_constants import error_constants
+lazy from theory.testbed.graph_constants import compressed_gossip_constants
 
 WORKERS = 4
 GRAPH = "ring"
@@ -67,8 +70,6 @@ class CompressedGossip(Claim):
 
     def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check that CHOCO meets the bound and plain compressed gossip violates it."""
-        from theory.communication.mixing import lam
-
         names = self.with_reference, self.without_reference
         groups = [budget.seed_outcomes(outcomes, "compressed_gossip", channel) for channel in names]
         distances = [[np.sqrt(run.curve["consensus2"]) for run in runs] for runs in groups]
@@ -105,9 +106,6 @@ class CompressedGossip(Claim):
 
 def consensus_bounds(seed: int) -> Array:
     """Return the bound after 1, 2, .. rounds; the initial reference is x0."""
-    from theory.testbed.compressor_constants import error_constants
-    from theory.testbed.graph_constants import compressed_gossip_constants
-
     problem = _problem(seed)
     offsets = np.stack([problem.batch(worker, 0) for worker in range(WORKERS)])
     centred = offsets - offsets.mean(axis=0)

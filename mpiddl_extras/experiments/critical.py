@@ -18,6 +18,7 @@ import numpy as np
 from bench.harness.judge import Decision, Verdict
 from bench.output.series import LineData, Plot
 from mpiddl_extras.experiments.judge import Subject, check_equal, decide
+lazy from theory.common.statistics import ratio
 
 EXTRA_ERROR = 0.25
 MAX_SEEDS = 4  # maximum per configuration
@@ -35,8 +36,6 @@ class GridPoint:
 
     def error_ratios(self) -> list[Any]:
         """Return each value's error relative to the first value's, with a confidence interval."""
-        from theory.common.statistics import ratio
-
         rows = np.asarray(self.errors, dtype=np.float64)
         return [ratio(column, rows[:, 0]) for column in rows.T]
 

@@ -23,6 +23,7 @@ from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, make_run
 from mpiddl_extras.experiments.critical import MAX_SEEDS, GridPoint, WorkerNoiseGrid
 from mpiddl_extras.experiments.critical_staleness import mean_error, problem, tuned_step_size
 from mpiddl_extras.experiments.judge import Subject
+lazy from mpiddl_extras.experiments.exact.masks import random_mask_distances
 
 RATIOS = (1, 2, 4, 8, 20)  # compression ratios d/k
 ROUNDS = 64
@@ -78,8 +79,6 @@ class CriticalDensity(Claim):
 
 def predicted(n: int, sigma2: float, density: float) -> tuple[float, float]:
     """Return the bound (inf where it does not apply) and the exact error."""
-    from mpiddl_extras.experiments.exact.masks import random_mask_distances
-
     theorem = find_theorem("ef-sgd-nonconvex")
     step_size = tuned_step_size(n, sigma2)
     symbols = {"n": n, "T": ROUNDS, "gam": step_size, "L": 1.0, "sigma2": sigma2, "zeta2": 0.0}

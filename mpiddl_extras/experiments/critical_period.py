@@ -29,6 +29,7 @@ from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, make_run
 from mpiddl_extras.experiments.critical import MAX_SEEDS, GridPoint, WorkerNoiseGrid
 from mpiddl_extras.experiments.judge import Subject
 from mpiddl_extras.experiments.wrappers import AtMinimum, UnequalCurvature
+lazy from mpiddl_extras.experiments.exact.curvature import HeterogeneousCurvature as Exact
 
 STEP_SIZE = 0.1
 CURVATURE_SPREAD = 1 / 3
@@ -123,8 +124,6 @@ def _iid_bound(n: int, sigma2: float, H: int) -> float:
 
 def _non_iid_prediction(n: int, sigma2: float, H: int) -> tuple[float, float]:
     """Return the bound, and the exact error: the squared bias plus the variance."""
-    from mpiddl_extras.experiments.exact.curvature import HeterogeneousCurvature as Exact
-
     analysis = Exact(n, CURVATURE_SPREAD, 1.0, sigma2)
     mean, variance = analysis.moments(H, STEPS, STEP_SIZE)
     zeta2 = analysis.heterogeneity(mean, variance)

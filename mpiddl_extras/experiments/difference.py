@@ -20,6 +20,7 @@ from mpiddl.problems.heta import HeterogeneousQuadratics, rotated_quadratics
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, make_run, register
 from mpiddl_extras.experiments.judge import Subject, check_bound, require_control_fails
 from theory.common.choices import INITIAL_GRAD_ERROR
+lazy from theory.symbols import L_rms
 
 WORKERS = 4
 ROUNDS = 300
@@ -56,8 +57,6 @@ class Difference(Claim):
 
     def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Check that EF21 meets the bound and plain top-k violates it."""
-        from theory.symbols import L_rms
-
         problem = _problem(budget.seed)
         x = problem.start()
         constants = problem.constants

@@ -19,6 +19,7 @@ from mpiddl.arrays import Array
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl_extras.experiments import Claim, ClaimBudget, make_run, register
 from mpiddl_extras.experiments.judge import Subject, check_equal
+lazy from theory.rates.tradeoffs import hidden_density
 
 MIN_WORKERS = 2
 ENTRIES = 4000
@@ -54,8 +55,6 @@ class FreeDensity(Claim):
 
     def judge(self, outcomes: Outcomes, budget: ClaimBudget) -> Verdict:
         """Count the densities at which communication is hidden or exposed as predicted."""
-        from theory.rates.tradeoffs import hidden_density
-
         n = budget.workers(MIN_WORKERS)
         compute = _gradient_seconds(budget)
         hidden = partial(hidden_density, n=n, b=ENTRIES, w=ITEMSIZE, latency=budget.network.alpha)

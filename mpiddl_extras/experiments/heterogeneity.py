@@ -22,6 +22,7 @@ from mpiddl.arrays import Array
 from mpiddl.problems.heta import HeterogeneousQuadratics, rotated_quadratics
 from mpiddl_extras.experiments import Claim, ClaimBudget, make_run, register
 from mpiddl_extras.experiments.judge import Subject, check_equal
+lazy from theory.communication.mixing import mixing_matrix
 
 WORKERS = 6
 ROUNDS = 140
@@ -97,8 +98,6 @@ def _problem(seed: int, zeta2: float) -> HeterogeneousQuadratics:
 
 def _fixed_point_error(problem: HeterogeneousQuadratics) -> float:
     """Return sqrt((1/n) sum |x_i - x*|^2) at the fixed point of D-PSGD."""
-    from theory.communication.mixing import mixing_matrix
-
     n = WORKERS
     d = problem.layout.size
     w = mixing_matrix(GRAPH, n)

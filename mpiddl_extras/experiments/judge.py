@@ -13,14 +13,12 @@ Intervals come from `theory.common.statistics`. Only rank 0 runs these tests.
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from math import inf, isfinite, nan
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
 from bench.harness.judge import Decision, Relation, Verdict
-
-if TYPE_CHECKING:
-    from theory.common.statistics import Estimate
+lazy from theory.common.statistics import COVERAGE, Estimate, ratio, slope
 
 
 @dataclass(frozen=True)
@@ -60,8 +58,6 @@ def check_exponent(
     subject: Subject, x: Sequence[float], samples: Any, predicted: float, reason: str
 ) -> Verdict:
     """Test that `predicted` is the slope of log E[samples] (seeds, m) against log x (m,)."""
-    from theory.common.statistics import COVERAGE, slope
-
     rows = np.asarray(samples, dtype=np.float64)
     if len(rows) < MIN_SEEDS or not (np.isfinite(rows).all() and (rows > 0).all()):
         return undecided(subject, f"{reason}: no slope from {len(rows)} usable seeds", predicted)
@@ -103,8 +99,6 @@ def _check_ratio(
 
     `other` may be one number for all seeds.
     """
-    from theory.common.statistics import ratio
-
     estimate = ratio(measured, other)
     seeds = len(np.atleast_1d(measured))
     if seeds < min_seeds or not (estimate.value >= 0 and isfinite(estimate.value)):

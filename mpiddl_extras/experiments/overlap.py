@@ -26,6 +26,7 @@ from mpiddl.comm.simulated import Network
 from mpiddl.schedule import schedules
 from mpiddl_extras.experiments import Claim, ClaimBudget, check_ratio, register
 from mpiddl_extras.experiments.judge import Subject, check_bound, worst
+lazy from theory.communication.least_step import min_step_time
 
 # Transfer time / total latency, and gradient time / message time.
 TRANSFER_RATIOS = {"short": 0.1, "long": 3.0}
@@ -101,8 +102,6 @@ def _step_seconds(run: Outcome) -> float:
 
 
 def _min_step_time(budget: ClaimBudget, length: str, work: float) -> float:
-    from theory.communication.least_step import min_step_time
-
     network = _slow_network(budget)
     alpha, beta = two_worker_costs(network)
     run = schedule_runs(network, TRANSFER_RATIOS[length], work)["whole"]

@@ -27,6 +27,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.problems.quadratic import isotropic_quadratic
 from mpiddl_extras.experiments import Claim, ClaimBudget, find_theorem, make_run, register
 from mpiddl_extras.experiments.judge import Subject, check_equal
+lazy from theory.communication.mixing import lam, measured_lam
 
 GRAPHS = (
     "complete",
@@ -68,8 +69,6 @@ def cycle_product(text: str, n: int) -> Array:
 
 def cycle_lam(text: str, n: int) -> float:
     """Return lam for one cycle of a graph, in closed form if there is one."""
-    from theory.communication.mixing import lam, measured_lam
-
     try:
         return lam(text, n)
     except ValueError:

@@ -26,6 +26,7 @@ from mpiddl_extras.experiments.judge import (
     check_bound,
     require_control_fails,
 )
+lazy from theory.communication.compressors import ERROR_BOUNDS
 
 WORKERS = 4
 ROUNDS = 120
@@ -73,8 +74,6 @@ def mean_square(run: Outcome) -> float:
 
 def omega_of(compressor: str, count: int) -> float:
     """Return the proven omega in dimension `DIM`, for k = `count` entries or s = `count` levels."""
-    from theory.communication.compressors import ERROR_BOUNDS
-
     return ERROR_BOUNDS[compressor].at(b=DIM, k=count, s=count)
 
 

@@ -36,6 +36,11 @@ from mpiddl_extras.experiments import (
 )
 from mpiddl_extras.experiments.judge import Subject, worst
 from mpiddl_extras.experiments.wrappers import UnequalCurvature
+lazy from mpiddl_extras.experiments.exact.curvature import HeterogeneousCurvature as Exact
+lazy from mpiddl_extras.experiments.exact.masks import random_mask_distances
+lazy from theory.communication.cost import ALLGATHER, ALLREDUCE
+lazy from theory.rates.tradeoffs import best_value
+lazy from theory.symbols import exchange_time
 
 N = 4
 DIM = 200
@@ -151,8 +156,6 @@ def _predicted_seconds(parameter: str, value: int, scale: float) -> float:
 
 
 def _exchange_seconds(parameter: str, value: int) -> float:
-    from theory.communication.cost import ALLGATHER, ALLREDUCE
-
     network = {"latency": NETWORK.alpha, "byte_time": NETWORK.beta}
     if parameter == "1/delta":
         return ALLGATHER["bruck"].at(n=N, b=ceil(DIM / value), w=8, **network).time
@@ -161,9 +164,6 @@ def _exchange_seconds(parameter: str, value: int) -> float:
 
 def exact_errors(parameter: str, value: int) -> Array:
     """Return E|x|^2 after every round."""
-    from mpiddl_extras.experiments.exact.curvature import HeterogeneousCurvature as Exact
-    from mpiddl_extras.experiments.exact.masks import random_mask_distances
-
     if parameter == "H":
         analysis = Exact(N, CURVATURE_SPREAD, 1.0, SIGMA2)
         mean, variance = analysis.moments(value, STEPS, STEP_SIZE, RADIUS)
@@ -176,9 +176,6 @@ def exact_errors(parameter: str, value: int) -> Array:
 
 def _choice_from_bounds(parameter: str, scale: float) -> int:
     """Return the index of the value closest to the choice from the bounds."""
-    from theory.rates.tradeoffs import best_value
-    from theory.symbols import exchange_time
-
     symbols = dict(L=1.0, n=N, sigma2=SIGMA2, gam=STEP_SIZE, gs=GRADIENT_SECONDS[parameter])
     symbols[exchange_time.name] = scale * _exchange_seconds(parameter, 1)
     name = parameter.rpartition("/")[2]

@@ -9,14 +9,19 @@ from dataclasses import asdict
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from mpiddl.system.saving import atomic_write, is_stream, why_unwritable
 from mpiddl_extras.logs.constants import number, parse_constants
 from theory.common.errors import InputError
-
-if TYPE_CHECKING:
-    from mpiddl_extras.logs.reading.reader import Log
+lazy from mpiddl_extras.logs import output, plot
+lazy from mpiddl_extras.logs.ask import add_measured_constants, ask
+lazy from mpiddl_extras.logs.baseline import MAX_SLOWDOWN, against_baseline
+lazy from mpiddl_extras.logs.check import check
+lazy from mpiddl_extras.logs.output import answer_lines
+lazy from mpiddl_extras.logs.plot import default_style
+lazy from mpiddl_extras.logs.reading.reader import Log, escaped, read_log
+lazy from mpiddl_extras.logs.workers import scaling
 
 LARGE_LOG = 2_000_000  # bytes, which take seconds to read
 
@@ -113,8 +118,6 @@ def add_commands(commands: Any) -> None:
 
 
 def _print(output_format: str, lines: Iterable[tuple[str, str]], record: dict[str, Any]) -> None:
-    from mpiddl_extras.logs.reading.reader import escaped
-
     if output_format == "json":  # JSON has no infinity, so it becomes a string
         print(json.dumps(json.loads(json.dumps(record), parse_constant=str), indent=1))
     else:
@@ -122,10 +125,6 @@ def _print(output_format: str, lines: Iterable[tuple[str, str]], record: dict[st
 
 
 def _ask(options: argparse.Namespace) -> int:
-    from mpiddl_extras.logs.ask import add_measured_constants, ask
-    from mpiddl_extras.logs.output import answer_lines
-    from mpiddl_extras.logs.workers import scaling
-
     constants = parse_constants(options.set)
     lines = []
     record: dict[str, Any] = {}
@@ -149,8 +148,6 @@ def _ask(options: argparse.Namespace) -> int:
 
 def _read(paths: list[Path], *arguments: Any, **keywords: Any) -> Log:
     """Call `read_log`, and announce files that take long."""
-    from mpiddl_extras.logs.reading.reader import escaped, read_log
-
     for path in paths:
         if os.path.isfile(path) and (size := path.stat().st_size) > LARGE_LOG:
             print(f"reading {escaped(str(path))} ({size / 1e6:.0f} MB)", file=sys.stderr)
@@ -164,10 +161,6 @@ def _pairs(arguments: list[str]) -> dict[str, str]:
 
 
 def _check(options: argparse.Namespace) -> int:
-    from mpiddl_extras.logs import output, plot
-    from mpiddl_extras.logs.baseline import MAX_SLOWDOWN, against_baseline
-    from mpiddl_extras.logs.check import check
-
     constants = parse_constants(options.set)
     has_stray_option = constants if options.baseline else options.slowdown is not None
     if has_stray_option:
@@ -215,8 +208,6 @@ def _plot(
     if not find_spec("matplotlib"):
         notes.append("the plot needs Matplotlib: pip install matplotlib")
         return {}
-    from mpiddl_extras.logs.plot import default_style
-
     path = options.plot or Path("out", f"{options.files[0].stem}-{name}.png")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)

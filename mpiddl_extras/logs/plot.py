@@ -5,6 +5,8 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 import numpy as np
+lazy import matplotlib.style
+lazy from matplotlib.figure import Figure
 
 from mpiddl_extras.logs.baseline import SIGMAS, BaselineCosts
 from mpiddl_extras.logs.check import Evidence
@@ -18,15 +20,11 @@ MAX_POINTS = 4000
 
 def default_style() -> AbstractContextManager[None]:
     """Return the context in which to draw and save a figure, without the user's matplotlibrc."""
-    from matplotlib import style  # an optional dependency
-
-    return style.context("default")
+    return matplotlib.style.context("default")
 
 
 def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
     """Return a Matplotlib figure, in the units of the logged column."""
-    from matplotlib.figure import Figure  # an optional dependency
-
     fig = Figure(figsize=(7.5, 4.8), layout="constrained")
     axes = fig.subplots()
     conversion = evidence.conversion
@@ -82,8 +80,6 @@ def figure(curve: Curve, finding: Finding, evidence: Evidence) -> Any:
 
 def baseline_figure(finding: Finding, costs: BaselineCosts) -> Any:
     """Return a Matplotlib figure of both losses, and of where they reach the same level."""
-    from matplotlib.figure import Figure  # an optional dependency
-
     fig = Figure(figsize=(7.5, 4.8), layout="constrained")
     axes = fig.subplots()
     for name, style, curve in zip(("run", "baseline"), ("-", "--"), costs.curves, strict=True):

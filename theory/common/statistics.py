@@ -9,6 +9,7 @@ from functools import cache
 from typing import Any
 
 import numpy as np
+lazy from scipy.special import stdtrit
 
 from theory.common.arrays import Floats
 
@@ -29,8 +30,6 @@ class Estimate:
 @cache
 def t_quantile(samples: int, coverage: float) -> float:
     """Return the two-sided quantile of Student's t with samples - 1 degrees of freedom."""
-    from scipy.special import stdtrit  # deferred: only rank 0 computes intervals
-
     return float(stdtrit(samples - 1, (1 + coverage) / 2))
 
 

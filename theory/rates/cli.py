@@ -6,6 +6,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+lazy from theory.rates import formats, rates
+lazy from theory.rates.page import page
+lazy from theory.rates.table import rows
+
 
 def add_commands(commands: Any) -> None:
     """Add the parsers to the result of `ArgumentParser.add_subparsers`."""
@@ -24,24 +28,17 @@ def add_commands(commands: Any) -> None:
 
 
 def _rates(options: argparse.Namespace) -> int:
-    from theory.rates.rates import FORMATS
-
-    print(FORMATS[options.format]())
+    print(rates.FORMATS[options.format]())
     return 0
 
 
 def _table(options: argparse.Namespace) -> int:
-    from theory.rates.formats import FORMATS, read_exponents
-    from theory.rates.table import rows
-
-    exponents = read_exponents(options.report) if options.report else None
-    print(FORMATS[options.format](rows(), exponents))
+    exponents = formats.read_exponents(options.report) if options.report else None
+    print(formats.FORMATS[options.format](rows(), exponents))
     return 0
 
 
 def _page(options: argparse.Namespace) -> int:
-    from theory.rates.page import page
-
     print(page(partial(print, file=sys.stderr) if sys.stderr.isatty() else None))
     return 0
 

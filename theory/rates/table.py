@@ -47,6 +47,7 @@ from theory.symbols import (
     w,
 )
 from theory.theorem import Theorem
+lazy from theory.communication import cost
 
 FULL_BYTES, COMPRESSED_BYTES, DEGREE = sp.symbols("B C k", positive=True)
 
@@ -377,8 +378,6 @@ def _order_with_mu(
 
 def _traffic(combination: Combination) -> dict[str, sp.Expr]:
     """Return the bytes of all workers in one round, from `theory.communication.cost`."""
-    from theory.communication import cost  # slow, and the table of rates needs none
-
     compressed = combination.compression != NONE
     size = COMPRESSED_BYTES if compressed else FULL_BYTES
     neighbours = cost.pairwise(n) if combination.synchronization == ASP else cost.gossip(DEGREE)

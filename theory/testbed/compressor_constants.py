@@ -7,6 +7,7 @@ QSGD's levels.
 from theory.common import choices
 from theory.testbed import Floats
 from theory.testbed.measured import Trajectory, sq_norm
+lazy from theory.communication.compressors import ERROR_BOUNDS
 
 
 def error_constants(name: str, k: int, d: int) -> dict[str, float]:
@@ -15,8 +16,6 @@ def error_constants(name: str, k: int, d: int) -> dict[str, float]:
         return {}
     if name == "identity":
         return {"delta": 1.0, "omega": 0.0}
-    from theory.communication.compressors import ERROR_BOUNDS  # deferred because it imports SymPy
-
     levels = f"qsgd, s {'=' if k == 1 else '>'} 1"
     bound = ERROR_BOUNDS[levels if name == "qsgd" else name]
     return {"omega" if bound.unbiased else "delta": bound.at(b=d, k=k, s=k)}

@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 
 from theory.testbed.base import Floats
 from theory.testbed.weights import GradientWeights
+lazy from theory.communication.mixing import mixing_matrix
 
 ARRIVAL_PROBABILITY = 0.4  # that a neighbour's current model has arrived, in each round
 
@@ -30,8 +31,6 @@ def versions(n: int, rounds: int, staleness: float) -> NDArray[np.int64]:
 @lru_cache(maxsize=8)  # a trial asks for its problem many times
 def gossip_weights(topology: str, n: int, rounds: int, staleness: float) -> GradientWeights:
     """Return `weights_of_matrix` for the mixing matrix of `topology`."""
-    from theory.communication.mixing import mixing_matrix  # deferred: loads SymPy
-
     return weights_of_matrix(mixing_matrix(topology, n), rounds, staleness)
 
 

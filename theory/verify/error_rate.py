@@ -13,6 +13,8 @@ from functools import cache
 from itertools import count
 from math import sqrt
 
+lazy from scipy.special import nctdtr, stdtrit
+
 from theory.catalogue import THEOREMS
 from theory.common import choices
 from theory.testbed.recursions.compressed import RANDOM_COMPRESSORS
@@ -48,8 +50,6 @@ def coverage() -> float:
 
 def miss_probability(seeds: int, effect: float = MIN_EFFECT) -> float:
     """Return the probability of missing an excess of `effect` standard deviations."""
-    from scipy.special import nctdtr, stdtrit  # deferred: slow to import
-
     critical_value = stdtrit(seeds - 1, 1 - false_alarm_level())
     return float(nctdtr(seeds - 1, effect * sqrt(seeds), critical_value))
 

@@ -7,6 +7,9 @@ import time
 from collections.abc import Sequence
 from dataclasses import replace
 
+lazy from rich.table import Column, Table
+lazy from rich.text import Text
+
 from bench.commands.doctor.checks import Finding, findings
 from bench.commands.doctor.probe import (
     CRASHED,
@@ -94,9 +97,6 @@ def _check_trial_job(library: str) -> tuple[Finding, list[RankInfo]]:
 
 
 def _show(report: Sequence[Finding]) -> None:
-    from rich.table import Column, Table
-    from rich.text import Text
-
     columns = Column(no_wrap=True), Column(no_wrap=True), Column(overflow="fold")
     table = Table.grid(*columns, padding=(0, 2))
     for topic, status, text, remedy in report:

@@ -36,6 +36,7 @@ from mpiddl.runtime.agreement import check_problem
 from mpiddl.runtime.record import COLUMNS, Curve
 from mpiddl.system.inputs.errors import escaped
 from mpiddl.system.launcher import OperatingSystemError
+lazy from bench.compare.sweep import plots, results, tables
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -294,12 +295,6 @@ def sweep(options: SweepOptions) -> None:
         saved = f"{count(len(runner.outcomes), 'run')} saved in {out}"
         console.print(f"time limit: {saved}; repeat the command to resume", markup=False)
         raise SystemExit(EXIT_UNFINISHED)
-
-    from bench.compare.sweep import (
-        plots,  # rank 0 only
-        results,
-        tables,
-    )
 
     summary = results.summarize(experiment, choice, runner.outcomes, store.fine_curve, machine)
     tables.show(console, summary)

@@ -30,6 +30,7 @@ from bench.options.values import (
 )
 from mpiddl.registry import unknown_message
 from mpiddl.system.validation import MAX_SIMULATED_RANKS
+lazy from bench.compare.sweep.recipes import with_recipe
 
 PROBLEMS = ("digits_cnn", "hamlet_lstm")
 VARIANTS = {
@@ -133,8 +134,6 @@ def _worker_counts(text: str) -> tuple[int, ...]:
 
 
 def _swept_variant(text: str) -> VariantSpec:
-    from bench.compare.sweep.recipes import with_recipe
-
     return with_recipe(variant_or_plugin(text), text)
 
 

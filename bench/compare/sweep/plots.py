@@ -6,9 +6,12 @@ from itertools import cycle
 from math import ceil
 from pathlib import Path
 from textwrap import fill
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
+lazy from matplotlib.lines import Line2D
 
 from bench.compare.sweep.tables import metric_label, rows_by_setting
 from bench.output.files import PICTURE_CREATOR
@@ -17,10 +20,6 @@ from bench.report.pictures import can_draw, plot_style, set_ticks
 from mpiddl.arrays import Array
 from mpiddl.system.inputs.errors import escaped
 from mpiddl.system.saving import atomic_write
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
 
 Styles = Mapping[str, Mapping[str, Any]]  # Matplotlib's line properties, by variant
 Panel = Callable[["Axes", str, Sequence[SweepRow], Styles], None]  # draws on axes, given a title
@@ -169,9 +168,6 @@ def _losses(workers: int, ax: Axes, title: str, rows: Sequence[SweepRow], styles
 
 
 def _figure(summary: SweepRecord, panels: Sequence[Panel], has_target: bool = True) -> Figure:
-    from matplotlib.figure import Figure
-    from matplotlib.lines import Line2D
-
     labels = {
         row.name: escaped(row.name) + ("" if row.step_size else " (untuned)")
         for row in summary.rows

@@ -6,6 +6,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+lazy from rich.console import Console
+
 from bench.harness.header import print_header
 from bench.harness.pool import rank_pool
 from bench.harness.root import from_root, require_folder
@@ -19,10 +21,10 @@ from bench.rates.of_variants.runs import run_trial
 from bench.rates.of_variants.study import VariantStudy
 from bench.rates.of_variants.table import VARIANT_RATES_FILE, VariantRates
 from mpiddl.errors import ConfigurationError
+lazy from bench.rates.of_variants.section import picture, read_variant_rates
+lazy from bench.report.pictures import can_draw
 
 if TYPE_CHECKING:
-    from rich.console import Console
-
     from mpiddl.comm.mpi import MPICommunicator
 
 STEPS = Count(default=2048, quick=512)
@@ -74,8 +76,6 @@ def _plan(options: QuestionOptions) -> list[VariantStudy]:
 
 
 def _saved_records(folder: Path | None) -> list[VariantRates]:
-    from bench.rates.of_variants.section import read_variant_rates  # rank 0 only
-
     try:
         return [] if folder is None else read_variant_rates(folder)
     except ConfigurationError as error:
@@ -84,9 +84,6 @@ def _saved_records(folder: Path | None) -> list[VariantRates]:
 
 def _save(folder: Path, record: VariantRates) -> list[Path]:
     """Add `record` to the folder, in place of an earlier one of the same run; return the files."""
-    from bench.rates.of_variants.section import picture
-    from bench.report.pictures import can_draw
-
     by_run = {one.run: one for one in [*_saved_records(folder), record]}
     records = [*by_run.values()]
     write(folder / VARIANT_RATES_FILE, [asdict(one) for one in records])

@@ -21,6 +21,10 @@ from mpiddl.architecture.graphs.standard import Complete
 from mpiddl.architecture.topology import find_topology, is_path
 from mpiddl.errors import ConfigurationError
 from mpiddl.variant.spelling import split
+lazy from bench.predictions.table_rows import table_row
+lazy from bench.predictions.translate import algorithm_of, missing_reference
+lazy from bench.rates.cells import proved_term
+lazy from theory.rates.cells import order_of_cell
 
 DOUBLINGS = 4  # of T, up to the steps of a run
 WORKERS = 4  # the fewest on which a ring is not a complete graph
@@ -194,11 +198,6 @@ def _with_power(point: Point, before: Point) -> Point:
 def _proved_powers(trial: Trial) -> ProvedPowers | None:
     """Return the powers of the variant's row in the table of rates, if it has one."""
     # These import SymPy, which a rank that only trains does not need.
-    from bench.predictions.table_rows import table_row
-    from bench.predictions.translate import algorithm_of, missing_reference
-    from bench.rates.cells import proved_term
-    from theory.rates.cells import order_of_cell
-
     job = library_run(trial)
     row = None if missing_reference(job) else table_row(algorithm_of(job))
     if row is None:

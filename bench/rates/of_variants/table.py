@@ -4,12 +4,11 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 from itertools import zip_longest
-from typing import TYPE_CHECKING
+
+lazy from rich.console import Console
 
 from bench.output.numbers import count
-
-if TYPE_CHECKING:
-    from rich.console import Console
+lazy from bench.output.tables import plain_table, print_table
 
 VARIANT_RATES_FILE = "variant_rates.json"
 STALL_POWER = 0.15  # below it, twice the steps lower the error by less than a tenth
@@ -172,8 +171,6 @@ def _where(record: VariantRates, applies: Callable[[Point], bool]) -> str:
 
 def print_rates(console: Console, record: VariantRates) -> None:
     """Print a variant's table, its sentence and its notes."""
-    from bench.output.tables import plain_table, print_table  # imports rich
-
     header, *rows = table_rows(record)
     table = plain_table(*header, ruled=False)
     for row in rows:

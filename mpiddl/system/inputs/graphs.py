@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 import numpy as np
+lazy from scipy.io import mminfo, mmread
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.inputs import tables
@@ -119,8 +120,6 @@ def _from_array(path: Path, array: Array) -> GraphFile:
 
 
 def _matrix_market(path: Path, text: str) -> GraphFile:
-    from scipy.io import mminfo, mmread
-
     check_entries(path, (text.count("\n"),), 2 * MAX_EDGES)
     tables.split_lines(path, text, 2 * MAX_EDGES)  # refuses long lines
     lines = [" ".join(line.split()) for line in text.split("\n")]

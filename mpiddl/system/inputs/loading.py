@@ -7,9 +7,11 @@ from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, TypeAlias, TypeVar, cast
+lazy import logging
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.inputs.errors import escaped
+lazy from mpiddl.system.inputs.tables import read_bytes
 
 T = TypeVar("T")
 Reader: TypeAlias = Callable[[Path, bytes], T]  # parses the contents of a file
@@ -35,8 +37,6 @@ def load(reader: Reader[T], path: str) -> T:
 
 
 def _read(reader: Reader[T], path: str) -> T:
-    from mpiddl.system.inputs.tables import read_bytes  # most runs read no file
-
     with suppress(ValueError):  # an invalid path, which `read_bytes` reports
         path = os.path.expanduser(path)  # a shell leaves the ~ inside a variant string
     file = Path(path)
@@ -74,7 +74,5 @@ def read_on_rank_0(comm: Any, files: Iterable[tuple[Reader[Any], str]]) -> Itera
 def notify(path: Path | str, *notices: str) -> None:
     """Log what was skipped, assumed or repaired in a file; for shared files, on rank 0 only."""
     if notices and not (_scopes and _scopes[-1].rank):
-        import logging
-
         for notice in notices:
             logging.getLogger("mpiddl").warning("notice: %s", escaped(f"{path}: {notice}"))

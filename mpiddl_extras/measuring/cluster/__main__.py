@@ -14,6 +14,7 @@ from mpiddl_extras.measuring.cluster.hosts import bit_rate, build, limit_bandwid
 from mpiddl_extras.measuring.cluster.launch import mpirun_command
 from mpiddl_extras.measuring.cluster.namespaces import run_in_namespaces, unsupported_reason
 from mpiddl_extras.measuring.links import CHECKS
+lazy from bench.options.values import parse_int
 
 EXIT_SKIP = 77  # the exit code for a skipped test in Automake and Meson
 INSIDE_FLAG = "--inside"
@@ -35,8 +36,6 @@ def _bandwidth(text: str) -> str:
 
 
 def _parser() -> argparse.ArgumentParser:
-    from bench.options.values import parse_int  # needs NumPy, which `main` has checked for
-
     parser = argparse.ArgumentParser(
         prog="python -m mpiddl_extras.measuring.cluster",
         description="Run a bench command on hosts emulated on this machine.",

@@ -23,6 +23,7 @@ from mpiddl_extras.measuring.links.hosts import Placement
 from mpiddl_extras.measuring.links.plain import plain_allreduce
 from mpiddl_extras.measuring.speed.collectives import MPI_ALLREDUCE, AllreduceCase, time_allreduces
 from mpiddl_extras.measuring.speed.measure import Measurement, summarize
+lazy from theory.communication.cost import ALLREDUCE
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -142,8 +143,6 @@ def _limit(name: str, group: RankGroup, case: AllreduceCase) -> float | None:
 
 
 def _predicted(name: str, group: RankGroup, case: AllreduceCase, machine: MachineCosts) -> float:
-    from theory.communication.cost import ALLREDUCE
-
     size = {"n": group.placement.hosts, "b": case.nbytes // 4, "w": 4}
     alpha = machine.alpha.value
     beta = machine.beta.value

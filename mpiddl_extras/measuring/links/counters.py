@@ -16,10 +16,11 @@ from mpiddl.architecture.excess import TrafficWarning
 from mpiddl_extras.measuring.links.hosts import Placement
 from mpiddl_extras.measuring.speed.bucket import BucketExchange
 from mpiddl_extras.measuring.speed.measure import Measurement, summarize
+lazy from mpiddl.variant import Variant
+lazy from mpiddl_extras.measuring.links.host_bytes import bytes_between_hosts
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
-    from mpiddl.variant import Variant
 
 
 HEADER_BYTES = 66  # Ethernet 14, IP 20, TCP 32
@@ -109,10 +110,6 @@ def compare_with_formula(
     text: str, variant: Variant, placement: Placement, measured: float
 ) -> Iterator[Measurement]:
     """Yield the bytes that left a host in a round and, if there is a formula, its deviation."""
-    from mpiddl_extras.measuring.links.host_bytes import (
-        bytes_between_hosts,  # only rank 0 imports SymPy
-    )
-
     label = f"host bytes: {text}"
     yield summarize(label, "vectors per host", [measured / (ENTRIES * ENTRY_BYTES)])
 

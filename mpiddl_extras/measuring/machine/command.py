@@ -1,9 +1,10 @@
 """The `machine` command: measure on all ranks, and print on rank 0."""
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import numpy as np
+lazy from rich.console import Console
+lazy from rich.text import Text
 
 from bench.harness.header import print_header
 from bench.harness.network import measure_machine
@@ -23,9 +24,7 @@ from mpiddl.layout import Layout
 from mpiddl.problems import Problem, problem
 from mpiddl_extras.measuring.machine.options import MachineOptions
 from mpiddl_extras.measuring.timing_runs import time_runs, timing_run
-
-if TYPE_CHECKING:
-    from rich.console import Console
+lazy from bench.output.tables import plain_table, print_table
 
 LAYERS = 8  # of the probe model
 ENTRIES = 256  # per layer
@@ -81,10 +80,6 @@ def schedule_arguments(backward: str, ranks: int, measured: MachineCosts) -> str
 
 
 def _print_table(console: Console, model: Problem, timings: LayerTimes) -> None:
-    from rich.text import Text  # rank 0 only
-
-    from bench.output.tables import plain_table, print_table
-
     table = plain_table("layer", "entries", "forward s", "backward s")
     columns = model.layout.names, model.layout.sizes, timings.forward, timings.backward
     for name, size, forward, backward in zip(*columns, strict=True):

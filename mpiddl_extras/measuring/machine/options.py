@@ -3,13 +3,9 @@
 from argparse import ArgumentParser as Parser
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from bench.options import Options
 from bench.options.flags import add_problem
-
-if TYPE_CHECKING:
-    pass
 
 
 @dataclass(frozen=True)

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
+lazy from matplotlib.figure import Figure
 
 from bench.report.pictures import plot_style
 from mpiddl.arrays import Array
@@ -154,8 +155,6 @@ def rows(seeds: list[list[Result]]) -> Iterator[Measurement]:
 
 def draw(runs: list[Result], file: Path) -> None:
     """Draw one seed's loss against seconds, on each of its links."""
-    from matplotlib.figure import Figure
-
     links = [link for link in LINKS if any(run.link == link for run in runs)]
     figure = Figure(figsize=(5.5 + 1.5 * len(links), 3), layout="constrained")
     (panels,) = figure.subplots(1, len(links), sharey=True, squeeze=False)

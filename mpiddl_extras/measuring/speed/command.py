@@ -5,6 +5,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+lazy from rich.text import Text
+
 from bench.harness.header import print_header
 from bench.harness.root import require_writable
 from mpiddl.comm.mpi import MPICommunicator
@@ -18,6 +20,9 @@ from mpiddl_extras.measuring.speed.measure import Measurement
 from mpiddl_extras.measuring.speed.options import SpeedOptions
 from mpiddl_extras.measuring.speed.rounds import time_rounds
 from mpiddl_extras.measuring.speed.simulator import growth_with_workers, message_rate
+lazy from bench.output.files import write
+lazy from bench.output.numbers import number
+lazy from bench.output.tables import plain_table
 
 
 def speed(options: SpeedOptions) -> None:
@@ -53,8 +58,6 @@ def report_measurements(
         markup=False,
     )
     if out is not None:
-        from bench.output.files import write
-
         rows = [asdict(measurement) | {"holds": measurement.holds} for measurement in measurements]
         rows = [{"what": row.pop("label"), **row} for row in rows]  # the released key
         write(out, machine | {"attempts": attempts, "measures": rows})
@@ -74,11 +77,6 @@ def _run_benchmarks(comm: MPICommunicator) -> list[Measurement]:
 
 def table(measurements: Sequence[Measurement]) -> Any:
     """Return the rich table of `measurements`."""
-    from rich.text import Text
-
-    from bench.output.numbers import number
-    from bench.output.tables import plain_table
-
     rows = plain_table("benchmark", "median", "quartiles", "unit", "limit", "verdict")
     for measurement in measurements:
         verdict = Text("HOLDS", "green") if measurement.holds else Text("FAILS", "bold red")

@@ -20,6 +20,7 @@ from mpiddl_extras.measuring.speed.plain_loops import (
     gossip_loop,
     sharded_loop,
 )
+lazy from mpiddl.trainer import Trainer
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -46,8 +47,6 @@ def time_exchanges(comm: MPICommunicator) -> list[Measurement]:
 
 def _compare(comm: MPICommunicator, architecture: str, g: Array) -> Iterator[Measurement]:
     from mpi4py.MPI import COMM_WORLD
-
-    from mpiddl.trainer import Trainer
 
     variant = f"bsp / {architecture} / identity / whole / sgd:{STEP_SIZE}"
     x0 = np.zeros_like(g)

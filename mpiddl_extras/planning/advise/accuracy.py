@@ -2,10 +2,11 @@
 
 from collections.abc import Iterable, Mapping
 from textwrap import fill
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from mpiddl_extras.planning.survey.results import PublishedResult
+lazy from mpiddl_extras.planning.advise.published import published_figures
+lazy from mpiddl_extras.planning.survey.fit import fit
+lazy from mpiddl_extras.planning.survey.results import PublishedResult, published_results
+lazy from mpiddl_extras.planning.survey.table import calibration_table
 
 # The result of `prediction_errors`, stored to save its time. test_advise.py keeps the two equal.
 PREDICTION_ERRORS = {
@@ -32,17 +33,11 @@ def error_ranges(published: Iterable[PublishedResult]) -> dict[str, tuple[float,
 
 def published_errors() -> dict[str, tuple[float, float]]:
     """Fit the model of `survey` to its table, and return its errors on published figures."""
-    from mpiddl_extras.planning.survey.fit import fit
-    from mpiddl_extras.planning.survey.results import published_results
-    from mpiddl_extras.planning.survey.table import calibration_table
-
     return error_ranges(published_results(fit(calibration_table())))
 
 
 def prediction_errors() -> dict[str, tuple[float, float]]:
     """Predict the published figures, and return the range of errors by system."""
-    from mpiddl_extras.planning.advise.published import published_figures
-
     return error_ranges(published_figures())
 
 

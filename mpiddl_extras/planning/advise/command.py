@@ -24,6 +24,10 @@ from mpiddl_extras.planning.advise.model_sizes import parameter_count, square_la
 from mpiddl_extras.planning.advise.options import INTERCONNECTS, AdviseOptions
 from mpiddl_extras.planning.model.methods import Scenario, candidate_compressors
 from mpiddl_extras.planning.model.ranking import Goal
+lazy from bench.output.files import write
+lazy from mpiddl_extras.planning.advise.accuracy import MODEL_ERRORS, PREDICTION_ERRORS, describe
+lazy from mpiddl_extras.planning.advise.answer import show_answer, show_plain_alternatives
+lazy from mpiddl_extras.planning.advise.table import show
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -45,11 +49,6 @@ def advise(options: AdviseOptions) -> None:
             print_header(comm)
         if comm.rank != 0:
             return
-    from bench.output.files import write
-    from mpiddl_extras.planning.advise.accuracy import MODEL_ERRORS, PREDICTION_ERRORS, describe
-    from mpiddl_extras.planning.advise.answer import show_answer, show_plain_alternatives
-    from mpiddl_extras.planning.advise.table import show  # rank 0 only
-
     goal = None if options.epsilon is None else Goal(options.epsilon, options.noise)
     advice = Advice(setting, goal)
     console = open_console()

@@ -6,6 +6,7 @@ from bench.output.ownership import PANELS, Signature
 from mpiddl_extras.planning.survey.fit import MODELS
 from mpiddl_extras.planning.survey.options import SurveyOptions
 from mpiddl_extras.planning.survey.results import SurveyResults, read_measurements
+lazy from mpiddl_extras.planning.survey import files, show
 
 RESULT_FILES = {
     "predictions.csv": Signature(("model,network,method,gpus,predicted",)),
@@ -21,11 +22,6 @@ def survey(options: SurveyOptions) -> None:
         console, _ = print_header(comm)
     if console is None:
         return
-    from mpiddl_extras.planning.survey import (
-        files,  # rank 0 only
-        show,
-    )
-
     console.print("fitting the model of a step to the published results\n")
     results = SurveyResults(table)
     show.show(console, results)

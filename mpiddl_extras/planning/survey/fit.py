@@ -17,6 +17,7 @@ from functools import cache
 from typing import NamedTuple
 
 import numpy as np
+lazy from scipy.optimize import approx_fprime, least_squares
 
 from bench.perfmodel.models import workload
 from bench.perfmodel.workload import Workload
@@ -33,7 +34,6 @@ def robust_least_squares(residuals: Callable[[Array], Array], x: Array) -> tuple
 
     `residuals` maps parameters of order 1 to residuals (m,), in units of their standard deviation.
     """
-    from scipy.optimize import approx_fprime, least_squares  # rank 0 only
 
     def jacobian(point: Array) -> Array:
         return np.atleast_2d(approx_fprime(point, residuals, JACOBIAN_STEP))

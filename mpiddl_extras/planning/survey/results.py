@@ -20,6 +20,7 @@ from itertools import product
 from pathlib import Path
 
 import numpy as np
+lazy from scipy.stats import spearmanr
 
 from bench.perfmodel.models import bias_layer, memory_bound_layer, weight_layer, workload
 from bench.perfmodel.step import predict_step
@@ -85,8 +86,6 @@ def score(measured: Mapping[RowKey, Throughput], predicted: Mapping[RowKey, floa
 
 
 def _spearman(x: Array, y: Array) -> float:
-    from scipy.stats import spearmanr  # rank 0 only
-
     return float(spearmanr(x, y).statistic) if np.ptp(x) and np.ptp(y) else 0.0
 
 

@@ -18,6 +18,7 @@ from mpiddl_extras.rules.prover.wording import LARGER_CONSTANTS, LOCK_STEP, NO_V
 from mpiddl_extras.rules.runtime.recording import NotTraceable
 from mpiddl_extras.rules.runtime.tracing import Rule
 from mpiddl_extras.rules.worst_case.result import WorstCase, delays_text
+lazy from mpiddl_extras.rules.worst_case.delays import unstable_step
 
 STRONGLY_CONVEX = "strongly convex"
 CONVEX = "convex"
@@ -124,8 +125,6 @@ class RuleProof:
     def _unstable_delays(self) -> tuple[float, tuple[int, ...]] | None:
         if self._traced is None or LOCK_STEP not in self.assumptions:
             return None
-        from mpiddl_extras.rules.worst_case.delays import unstable_step  # imports SciPy
-
         return unstable_step(self._traced, self.workers, self.max_step_size, self.L)
 
     def __getstate__(self) -> dict[str, Any]:

@@ -28,6 +28,8 @@ from math import ceil, exp, inf, log
 from typing import NamedTuple
 
 import numpy as np
+lazy from scipy.optimize import brentq
+lazy from scipy.special import stdtrit
 
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
@@ -68,7 +70,6 @@ def _first_step_size(rule: UserRule, setting: Setting) -> float:
 
     So the search tries the same runs, whatever factor a rule puts on `lr`.
     """
-    from scipy.optimize import brentq
 
     def distance(of_rule: UserRule, step_size: float) -> float:
         moves = []
@@ -274,8 +275,6 @@ def all_ties(costs: Sequence[Cost]) -> Array:
 
 def margin_of_mean(values: Array) -> Array:
     """Return half the width of Student's 95 % interval for the mean along the last axis."""
-    from scipy.special import stdtrit
-
     runs = values.shape[-1]
     if runs == 1:
         return 0.0

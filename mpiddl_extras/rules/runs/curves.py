@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from math import nan
-from typing import TYPE_CHECKING
 
 import numpy as np
+lazy from matplotlib.figure import Figure
 
 from bench.harness.runner import simulate_job
 from bench.harness.variants import VariantSpec
@@ -20,9 +20,6 @@ from bench.predictions.tables import ProblemTable
 from bench.report.markup import element
 from mpiddl.arrays import Array
 from mpiddl_extras.rules.runs import notebook
-
-if TYPE_CHECKING:
-    from matplotlib.figure import Figure
 
 
 @dataclass(repr=False)

@@ -4,18 +4,16 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from io import BytesIO
 from math import ceil
-from typing import TYPE_CHECKING
 
 import numpy as np
+lazy from matplotlib import rc_context
+lazy from matplotlib.axes import Axes
+lazy from matplotlib.figure import Figure
 
 from bench.report.pictures import can_draw
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.inputs.errors import escaped
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from matplotlib.figure import Figure
 
 COLUMN_OF_UNIT = {"steps": "step", "rounds": "rounds", "upload": "upload", "bytes": "bytes"}
 AXIS_LABELS = {
@@ -60,8 +58,6 @@ def draw(
     """
     if not can_draw():
         raise ConfigurationError("plots need Matplotlib: pip install matplotlib")
-    from matplotlib.figure import Figure
-
     labels = [*map(escaped, curves), "target"]
     label_width = LETTER_WIDTH * (max(map(len, labels)) + HANDLE_LETTERS)
     width = max(PANEL_WIDTH * len(units), label_width)
@@ -181,8 +177,6 @@ def _marked(x: Array, log_x: bool, offset: float) -> list[int]:
 
 def as_bytes(figure: Figure, file_format: str) -> bytes:
     """Return the figure as "png" or "pdf". Publishers refuse the PDF's default Type 3 fonts."""
-    from matplotlib import rc_context
-
     buffer = BytesIO()
     with rc_context({"pdf.fonttype": 42}):
         figure.savefig(buffer, format=file_format, dpi=PNG_DPI)

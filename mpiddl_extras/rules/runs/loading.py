@@ -25,6 +25,7 @@ from mpiddl_extras.rules.runtime.recording import NotTraceable
 from mpiddl_extras.rules.runtime.state import Finding
 from mpiddl_extras.rules.runtime.users_code import global_names, is_library
 from theory.curves.algorithm import Channel
+lazy from bench.predictions.translate import describe_channel
 
 SURVEY = Path(survey.__file__)
 PREDICTED_COMPRESSORS = ("identity", "fp16", "qsgd", "randk", "topk", "sign")
@@ -38,8 +39,6 @@ def make_rule(
 
     @lru_cache
     def channel(text: str) -> Channel:
-        from bench.predictions.translate import describe_channel  # imports SymPy
-
         parsed = parse_channel(text or compressor)
         described = describe_channel(parsed, setting.problem.workers, d)
         is_independent = "shared" not in described.options.values()

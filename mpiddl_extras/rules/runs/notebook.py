@@ -5,18 +5,15 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from io import BytesIO
 from itertools import cycle
-from typing import TYPE_CHECKING
 
 import numpy as np
+lazy from matplotlib.figure import Figure
 
 from bench.output.schema import Plot
 from bench.report.markup import Markup, element
 from bench.report.pictures import can_draw
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.inputs.errors import escaped
-
-if TYPE_CHECKING:
-    from matplotlib.figure import Figure
 
 LINE_STYLES = {"reference": "C1-", "theory": "k--", "bound": "C3:"}
 MEASURED_STYLES = [f"C{colour}{dash}" for dash in ("-", "-.", ":") for colour in range(10)]
@@ -32,8 +29,6 @@ def draw(plots: Sequence[Plot]) -> Figure:
     """Return a figure with one panel for each of `plots`. It shows in Jupyter without pyplot."""
     if not can_draw():
         raise ConfigurationError("plots need Matplotlib: pip install matplotlib")
-    from matplotlib.figure import Figure
-
     columns = min(len(plots), MAX_COLUMNS)
     rows = -(-len(plots) // columns)
     labels = [line.label for line in plots[0].lines]

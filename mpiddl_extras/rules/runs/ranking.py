@@ -7,9 +7,10 @@ from dataclasses import asdict, dataclass, field
 from io import StringIO
 from math import inf
 from textwrap import fill
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
+lazy from matplotlib.figure import Figure
 
 from bench.output.console import DEFAULT_WIDTH
 from bench.output.numbers import format_short, size
@@ -36,9 +37,8 @@ from mpiddl_extras.rules.runs.experiment import Experiment, plain
 from mpiddl_extras.rules.runs.metrics import Metric
 from mpiddl_extras.rules.runs.scoring import Curves
 from mpiddl_extras.rules.runs.verdicts import Result, best_of_each_rule, shown_units, verdict
-
-if TYPE_CHECKING:
-    from matplotlib.figure import Figure
+lazy from bench.output.tables import plain_table
+lazy from theory.common.tables import table_lines
 
 FORMATS = {"steps": format_short, "rounds": format_short, "upload": size, "bytes": size}
 BAND = 0.1, 0.9  # quantiles of the runs
@@ -186,9 +186,6 @@ class RuleComparison:
         return text.getvalue()
 
     def __repr__(self) -> str:
-        from bench.output.tables import plain_table  # imports Rich
-        from theory.common.tables import table_lines
-
         table = plain_table(*self.header(), ruled=False)
         for column in table.columns:
             column.justify = "left"

@@ -5,9 +5,9 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from math import inf
 from textwrap import fill
-from typing import TYPE_CHECKING
 
 import numpy as np
+lazy from matplotlib.figure import Figure
 
 from bench.output.console import DEFAULT_WIDTH
 from bench.output.numbers import significant
@@ -29,9 +29,6 @@ from mpiddl_extras.rules.runs.training import Training, train
 from mpiddl_extras.rules.runs.wording import verdict
 from mpiddl_extras.rules.runtime.execution import UserRule
 from mpiddl_extras.rules.runtime.recording import VARYING_DELAY
-
-if TYPE_CHECKING:
-    from matplotlib.figure import Figure
 
 AXIS_LABELS = {"step": "gradients per worker", "bytes": "bytes of all workers"}
 

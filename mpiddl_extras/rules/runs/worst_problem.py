@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from math import sqrt
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
@@ -14,9 +14,8 @@ from mpiddl.problems.heta import NoiseBatch
 from mpiddl.problems.synthetic import SyntheticProblem
 from mpiddl.system.validation import require_integer
 from mpiddl_extras.rules.worst_case.result import Quadratics, WorstCase
-
-if TYPE_CHECKING:
-    from mpiddl_extras.rules.prover.theorem import Question
+lazy from mpiddl_extras.rules.prover.theorem import Question
+lazy from mpiddl_extras.rules.worst_case.search import find_worst_case
 
 # A run that ends above its initial loss counts as unstable, and a comparison's target is 1 % of it.
 START_OVER_FLOOR = 100  # the least ratio of R² to the floor of a problem
@@ -97,8 +96,6 @@ class WorstQuadratics(SyntheticProblem):
 
 def worst_case_of(question: Question, step_size: float) -> WorstCase:
     """Return the worst quadratics that are found under the assumptions of a theorem."""
-    from mpiddl_extras.rules.worst_case.search import find_worst_case  # imports SciPy
-
     assumptions = question.assumptions
     smoothness = min(assumptions.L, assumptions.mean_smoothness or assumptions.L)
     found = find_worst_case(

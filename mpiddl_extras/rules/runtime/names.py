@@ -15,6 +15,9 @@ from mpiddl.names.short_names import NAMED_VARIANTS
 from mpiddl.registry import closest_name, unknown_message
 from mpiddl.rules import SHIPPED
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
+lazy from mpiddl.names.mentions import mentions_of
+lazy from mpiddl.recipes import recipes
+lazy from mpiddl.recipes.ladder import RUNGS
 
 
 def function_of(rule: RuleFunction | str) -> RuleFunction:
@@ -32,10 +35,6 @@ def function_of(rule: RuleFunction | str) -> RuleFunction:
 
 def unknown_rule_message(typed: str) -> str:
     """Return the error for a name of no rule: the closest rule, or the command that takes it."""
-    from mpiddl.names.mentions import mentions_of  # lazy imports: only needed for errors
-    from mpiddl.recipes import recipes
-    from mpiddl.recipes.ladder import RUNGS
-
     commands = dict.fromkeys(["auto", *RUNGS], "launch")
     commands |= dict.fromkeys([*recipes, *NAMED_VARIANTS], "bench")
     closest = closest_name(typed, [*SHIPPED, *commands])

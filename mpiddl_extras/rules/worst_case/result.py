@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from theory.curves.algorithm import Array
+lazy from theory.common.tables import table_row
 
 LABELS = {
     "rate": "contraction factor",
@@ -68,8 +69,6 @@ class WorstCase:
 
     def lines(self, proved: Mapping[str, float] | None = None) -> list[str]:
         """Return the attained values, beside those that are `proved`."""
-        from theory.common.tables import table_row  # imports Rich
-
         if self.diverges:
             return self._counterexample()
         attained = {name: getattr(self, name) for name in self.quadratics}

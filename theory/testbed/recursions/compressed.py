@@ -20,7 +20,6 @@ skewed   zero-mean noise that is small and negative with probability 0.6, else l
 """
 
 from math import erfc, sqrt
-from typing import TYPE_CHECKING
 
 import numpy as np
 from numpy.typing import NDArray
@@ -30,10 +29,7 @@ from theory.communication.basic_compressors import qsgd, random_k, scaled_sign, 
 from theory.testbed import Floats, Problem, Quadratic
 from theory.testbed.measured import Trajectory
 from theory.testbed.recursions.affine import affine_scan
-
-if TYPE_CHECKING:
-    from theory.testbed.trial import Trial
-
+lazy from theory.testbed.trial import Trial
 
 _SKEW_THRESHOLD = 0.25  # skewed noise is positive where standard normal noise exceeds this
 _P_POSITIVE = erfc(_SKEW_THRESHOLD / sqrt(2)) / 2

@@ -5,7 +5,7 @@ y_t includes the first `visible[t, q]` updates of each worker q. The reference m
 all updates before t, that is, the first c + (q < p) of each q.
 """
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -14,9 +14,7 @@ from theory.common import choices
 from theory.testbed import Problem
 from theory.testbed.measured import Trajectory
 from theory.testbed.recursions.events import Ints, seeded_arrivals
-
-if TYPE_CHECKING:
-    from theory.testbed.trial import Trial
+lazy from theory.testbed.trial import Trial
 
 
 class Views(NamedTuple):

@@ -23,7 +23,9 @@ import gc
 from dataclasses import asdict
 from pathlib import Path
 from statistics import median
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy from rich.console import Console
 
 from bench.harness.header import print_header
 from bench.harness.root import from_root, require_writable
@@ -36,11 +38,16 @@ from mpiddl.system.saving import atomic_write
 from mpiddl_extras.measuring.links.options import LinksOptions
 from mpiddl_extras.measuring.links.scaling.plan import Plan, describe, make_plan, methods_on
 from mpiddl_extras.measuring.links.scaling.resources import by_host, is_used, measure_resources
-
-if TYPE_CHECKING:
-    from rich.console import Console
-
-    from mpiddl_extras.measuring.links.scaling.cells import Cell
+lazy from bench.report.pictures import can_draw, plot_style
+lazy from mpiddl_extras.measuring.links.scaling.answer import answer
+lazy from mpiddl_extras.measuring.links.scaling.cells import (
+    HEADERS,
+    Cell,
+    make_row,
+    row_lines,
+    table_line,
+)
+lazy from mpiddl_extras.measuring.links.scaling.figure import speedup_figure
 
 
 def scaling(options: LinksOptions) -> None:
@@ -127,13 +134,6 @@ class Output:
 
     def add_row(self, model: str, workers: int, runs: dict[str, TimedRun]) -> None:
         """Save and print a row; that of one worker starts a table."""
-        from mpiddl_extras.measuring.links.scaling.cells import (
-            HEADERS,
-            make_row,
-            row_lines,
-            table_line,
-        )
-
         if workers == 1:
             (self.alone,) = runs.values()
             computation = self.plan.setting(model, workers).workload.seconds
@@ -164,10 +164,6 @@ class Output:
 
     def finish(self) -> bool:
         """Print the answer and draw the figure; return whether all final models are correct."""
-        from bench.report.pictures import can_draw, plot_style
-        from mpiddl_extras.measuring.links.scaling.answer import answer
-        from mpiddl_extras.measuring.links.scaling.figure import speedup_figure
-
         self._save(finished=True)
         self._print("", *answer(self.cells), "")
 

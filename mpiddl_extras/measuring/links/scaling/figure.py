@@ -1,13 +1,11 @@
 """The survey's figure: speed-up against workers, in a panel for each model. Needs Matplotlib."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+
+lazy from matplotlib.figure import Figure
 
 from bench.schedules.methods import METHODS, MODELS
 from mpiddl_extras.measuring.links.scaling.cells import Cell
-
-if TYPE_CHECKING:
-    from matplotlib.figure import Figure
 
 MARKERS = "osv^DPX"  # one for each method
 INCHES = (10, 4)
@@ -15,8 +13,6 @@ INCHES = (10, 4)
 
 def speedup_figure(cells: Sequence[Cell]) -> Figure:
     """Return the figure of the cells that are correct."""
-    from matplotlib.figure import Figure
-
     counts = sorted({cell.workers for cell in cells})
     figure = Figure(figsize=INCHES, layout="constrained")
     panels = figure.subplots(1, len(MODELS), sharey=True, squeeze=False)[0]

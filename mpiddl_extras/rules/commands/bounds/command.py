@@ -10,15 +10,16 @@ from bench.harness.pool import rank_pool
 from bench.harness.root import from_root
 from bench.harness.runner import JobRunner
 from mpiddl_extras.rules.commands.bounds.setting import MPI_STEPS, PERIODS, WORKERS
+lazy from bench.bounds.output import Output
+lazy from mpiddl_extras.rules.commands.bounds.judging import judge_bound
+lazy from mpiddl_extras.rules.commands.bounds.proving import Prediction, predict
+lazy from mpiddl_extras.rules.commands.bounds.runs import Errors, errors_of_run, rule_of
+lazy from mpiddl_extras.rules.worst_case.result import Quadratics
 
 if TYPE_CHECKING:
-    from bench.bounds.output import Output
     from mpiddl.comm.mpi import MPICommunicator
-    from mpiddl_extras.rules.commands.bounds.proving import Prediction
-    from mpiddl_extras.rules.commands.bounds.runs import Errors
-    from mpiddl_extras.rules.worst_case.result import Quadratics
 
-    BlocksAndDelays = tuple[Mapping[str, Quadratics], Mapping[str, tuple[int, ...]]]
+type BlocksAndDelays = tuple[Mapping[str, Quadratics], Mapping[str, tuple[int, ...]]]
 
 REQUIRED_PACKAGES = ("clarabel", "greenlet")
 
@@ -46,8 +47,6 @@ def check_bounds(runner: JobRunner, output: Output | None, seed: int) -> None:
     problems = {name: (found.blocks, found.delays) for name, found in predictions.items()}
     under_mpi = _repeat_under_mpi(comm, from_root(comm, lambda: problems), seed)
     if output is not None:
-        from mpiddl_extras.rules.commands.bounds.judging import judge_bound
-
         bounds = [
             judge_bound(name, predictions[name], errors[name], under_mpi.get(name))
             for name in PERIODS
@@ -62,9 +61,6 @@ def _why_left_out(comm: MPICommunicator) -> str:
 
 
 def _prove_and_train(name: str, seed: int) -> tuple[Prediction, Errors]:
-    from mpiddl_extras.rules.commands.bounds.proving import predict  # imports SymPy and SciPy
-    from mpiddl_extras.rules.commands.bounds.runs import errors_of_run, rule_of
-
     rule = rule_of(name)
     prediction = predict(rule)
     return prediction, errors_of_run(rule, prediction.blocks, seed, delays=prediction.delays)
@@ -85,11 +81,6 @@ def _repeat_under_mpi(
     errors = {}
     with comm.split(group) as part:
         if group < groups:
-            from mpiddl_extras.rules.commands.bounds.runs import (  # imports greenlet
-                errors_of_run,
-                rule_of,
-            )
-
             with part.duplicate() as workers:  # which polls as often as four ranks should
                 for name in [*problems][group::groups]:
                     blocks, delays = problems[name]

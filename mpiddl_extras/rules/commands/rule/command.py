@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 
 import numpy as np
+lazy from rich.console import Console
 
 from bench.harness.header import print_header
 from bench.harness.root import communicator, exclusive_folder, from_root, require_folder
@@ -57,15 +58,21 @@ from mpiddl_extras.rules.runs.sweep_check import require_used_sweep
 from mpiddl_extras.rules.runs.training import Training, train
 from mpiddl_extras.rules.runtime.execution import UserRule
 from mpiddl_extras.rules.runtime.state import StateUsage
+lazy from mpiddl.problems import Problem
+lazy from mpiddl.system.inputs import tables
+lazy from mpiddl_extras.rules.commands.rule.incomplete import (
+    collect,
+    save_analyses,
+    save_comparison,
+)
+lazy from mpiddl_extras.rules.commands.rule.output import Report
+lazy from mpiddl_extras.rules.runs.budget import Budget
+lazy from mpiddl_extras.rules.runs.result import analyse
+lazy from mpiddl_extras.rules.runs.scoring import Curves
 
 if TYPE_CHECKING:
-    from rich.console import Console
-
     from mpiddl.comm.mpi import MPICommunicator
-    from mpiddl.problems import Problem
-    from mpiddl_extras.rules.commands.rule.output import Report
     from mpiddl_extras.rules.runs.result import RuleAnalysis
-    from mpiddl_extras.rules.runs.scoring import Curves
 
 T = TypeVar("T")
 MAX_COMPARED_WORKERS = 16  # with more, "which one when" takes too long
@@ -118,8 +125,6 @@ def _run(options: RuleOptions, until_saved: ExitStack) -> None:
         out = with_folder(comm, options, console).out
         report = None
         if comm.rank == 0:
-            from mpiddl_extras.rules.commands.rule.output import Report
-
             report = Report(console, notices)
 
         if experiment:
@@ -138,8 +143,6 @@ def _run(options: RuleOptions, until_saved: ExitStack) -> None:
         if comm.rank != 0 or out is None:
             findings = list(pending)
         else:
-            from mpiddl_extras.rules.commands.rule.incomplete import collect, save_analyses
-
             findings = collect(
                 pending, lambda found: save_analyses(out, (one.analysis for one in found))
             )
@@ -239,8 +242,6 @@ def _tune_all(
         pending = _share_out(comm, tune, rules, [None] * len(rules), progress)
         if comm.rank != 0 or out is None:
             return list(pending), gap
-        from mpiddl_extras.rules.commands.rule.incomplete import collect, save_comparison
-
         return collect(pending, partial(save_comparison, out, experiment, gap)), gap
 
 
@@ -406,8 +407,6 @@ def _read_sharding(text: str | None) -> str | Shards | None:
     """Return the name of a sharding, or the shards in a JSON file."""
     if text is None or not text.lower().endswith(".json"):
         return text
-    from mpiddl.system.inputs import tables  # rank 0 only
-
     remedy = "Write a list of row numbers for each worker, as in [[0, 1], [2, 3]]"
     try:
         shards = json.loads(tables.read_text(Path(text), MAX_SHARDS_BYTES))
@@ -499,9 +498,6 @@ def _study(
     shows_status: bool,
 ) -> _Finding:
     """Analyse a rule. Ranks that get none never import SymPy."""
-    from mpiddl_extras.rules.runs.budget import Budget
-    from mpiddl_extras.rules.runs.result import analyse
-
     with Status(rule.name) as status:
         budget = Budget(setting.problem.workers, seconds, status if shows_status else str)
         analysis = analyse(rule, setting, training, baseline, budget, proves=True)

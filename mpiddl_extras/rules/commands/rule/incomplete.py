@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from bench.output.files import write, write_text
 from mpiddl.errors import ConfigurationError
@@ -17,9 +17,7 @@ from mpiddl.system.inputs.errors import escaped
 from mpiddl_extras.rules.runs.experiment import Experiment
 from mpiddl_extras.rules.runs.ranking import rank
 from mpiddl_extras.rules.runs.scoring import Curves
-
-if TYPE_CHECKING:
-    from mpiddl_extras.rules.runs.result import RuleAnalysis
+lazy from mpiddl_extras.rules.runs.result import RuleAnalysis
 
 T = TypeVar("T")
 COMPARISON_JSON = "comparison.incomplete.json"

@@ -3,12 +3,9 @@
 `names` reads the name, `matching` finds the written theorem, and `result` prints the answer.
 """
 
-from typing import TYPE_CHECKING
-
 from mpiddl_extras.rules.runs.setting import WORKERS
-
-if TYPE_CHECKING:
-    from mpiddl_extras.rules.runs.lookup.result import AlgorithmTheory
+lazy from mpiddl_extras.rules.runs.lookup.names import look_up
+lazy from mpiddl_extras.rules.runs.lookup.result import AlgorithmTheory
 
 
 def theory_of(name: str, workers: int = WORKERS) -> AlgorithmTheory:
@@ -37,8 +34,4 @@ def theory_of(name: str, workers: int = WORKERS) -> AlgorithmTheory:
     workers : int
         The number for which the graph is built and the theorem's conditions are checked.
     """
-    from mpiddl_extras.rules.runs.lookup.names import (
-        look_up,  # lazy import: the catalogue takes a second
-    )
-
     return look_up(name, workers)
