@@ -12,7 +12,7 @@ A question is a folder with these three modules:
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from bench.output.files import write
 
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from bench.report.markup import Markup, Section
     from bench.report.results import ResultFolder
     from mpiddl.comm.mpi import MPICommunicator
-
-Record = TypeVar("Record")
 
 
 def _nothing(*_: object) -> tuple[()]:
@@ -60,7 +58,7 @@ class Experiment:
 
 
 @dataclass(frozen=True)
-class Question(Generic[Record]):
+class Question[Record]:
     """What a question makes of its records, whether they were just measured or stored."""
 
     text: str
@@ -101,7 +99,7 @@ class Destination:
             self.folder = None
 
 
-class QuestionOutput(Generic[Record]):
+class QuestionOutput[Record]:
     """Saves and prints a question's records as they arrive.
 
     Unless the printer is `verbose`, it prints only what does not hold.

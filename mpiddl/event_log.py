@@ -7,7 +7,7 @@ replay order (`Run.replay_order`) reproduces the run.
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
@@ -20,7 +20,7 @@ SNAPSHOT_LOG = -1  # special bucket index: logs which snapshots of a worker are 
 CATCH_UP_LOG = -2  # another: logs the workers whose outdated models were replaced at the end
 UNBOUNDED_ROUNDS = 1 << 60  # the number of rounds of a worker that does not know it in advance
 
-ReplayOrder: TypeAlias = Mapping[tuple[int, int], Sequence[int]]
+type ReplayOrder = Mapping[tuple[int, int], Sequence[int]]
 
 
 class EventRecord(NamedTuple):

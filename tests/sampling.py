@@ -19,13 +19,11 @@ from collections import defaultdict
 from collections.abc import Sequence
 from hashlib import sha256
 from itertools import combinations
-from typing import TypeVar
 
-T = TypeVar("T")
 FULL = os.environ.get("MPIDDL_TEST_FULL", "") not in ("", "0")
 
 
-def sweep(*, quick: T, full: T) -> T:
+def sweep[T](*, quick: T, full: T) -> T:
     """Return `full` under `make test-full`, else `quick`."""
     return full if FULL else quick
 

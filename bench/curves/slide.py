@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 from itertools import count
 from math import ceil
-from typing import TypeAlias
 
 lazy from matplotlib.axes import Axes
 lazy from matplotlib.figure import Figure
@@ -21,7 +20,7 @@ PANEL_SIZE = 6.4, 3.5  # inches
 TITLE_HEIGHT = 0.9  # inches, as is the next
 LABEL_HEIGHT = 0.55
 LEGEND_ENTRIES = 1 + len(PALETTE)  # a panel with more is taller
-Group: TypeAlias = tuple[str, Sequence[MeanCurve]]  # the title and the curves of a panel
+type Group = tuple[str, Sequence[MeanCurve]]  # the title and the curves of a panel
 
 
 def slides(results: ResultFolder) -> Iterator[tuple[str, Figure]]:

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 from bench.fastest import runs
 from bench.fastest.collectives import with_fastest_collectives
@@ -36,13 +36,11 @@ lazy from bench.fastest.selection import select_setting
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-T = TypeVar("T")
-
 
 class Executor(Protocol):
     """Runs independent tasks."""
 
-    def __call__(self, tasks: Iterable[Callable[[], T]], /) -> Iterable[T]:
+    def __call__[T](self, tasks: Iterable[Callable[[], T]], /) -> Iterable[T]:
         """Return the result of each task, in order."""
 
 

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from bench.output.files import check_folder, why_unwritable
 from bench.output.ownership import Results, locked
@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-T = TypeVar("T")
 _SINGLE_PROCESS = ContextVar("single_process", default=False)
 
 
@@ -32,7 +31,7 @@ class _SingleProcess:
 
     gather = allgather
 
-    def scatter(self, objects: list[T]) -> T:
+    def scatter[T](self, objects: list[T]) -> T:
         return objects[0]
 
     def uncounted(self) -> _SingleProcess:
@@ -58,7 +57,7 @@ def communicator() -> AbstractContextManager[MPICommunicator]:
     return MPICommunicator()
 
 
-def from_root(comm: MPICommunicator, function: Callable[[], T]) -> T:
+def from_root[T](comm: MPICommunicator, function: Callable[[], T]) -> T:
     """Call `function` on rank 0 and return its result on all ranks; collective.
 
     A ConfigurationError that it raises is raised on every rank.

@@ -5,7 +5,6 @@ import re
 from collections.abc import Callable
 from decimal import Decimal
 from math import isfinite, nan
-from typing import TypeVar
 
 from bench.harness.variants import VariantSpec, parse_spec
 from bench.perfmodel.cluster import MEASURED, NETWORKS, bundled_clusters, is_file, named_network
@@ -15,10 +14,9 @@ from mpiddl.registry import fold_name
 
 MAX_STEPS = 1_000_000
 MAX_SEEDS = 1_000
-T = TypeVar("T")
 
 
-def arg_type(read: Callable[[str], T]) -> Callable[[str], T]:
+def arg_type[T](read: Callable[[str], T]) -> Callable[[str], T]:
     """Wrap `read` so that argparse reports its ConfigurationError as a usage error."""
 
     def parse_argument(text: str) -> T:

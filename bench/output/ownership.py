@@ -9,7 +9,7 @@ import os
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from mpiddl.errors import ConfigurationError
 
@@ -27,7 +27,7 @@ class Signature(NamedTuple):
     beside: str = ""
 
 
-Results: TypeAlias = Mapping[str, Signature]
+type Results = Mapping[str, Signature]
 
 
 def json_keys(keys: str) -> Signature:

@@ -6,7 +6,7 @@ the NumPy reference implementation in `theory.curves` can verify a tie and follo
 """
 
 from dataclasses import replace
-from typing import Any, TypeAlias
+from typing import Any
 
 from bench.harness.jobs import Job
 from bench.harness.runner import simulate_job
@@ -17,7 +17,7 @@ from mpiddl.event_log import replay_order_of
 from mpiddl.train import Run
 
 # (bucket, shard, sender) -> the vectors compressed, in order
-Inputs: TypeAlias = dict[tuple[int, int, int], list[Array]]
+type Inputs = dict[tuple[int, int, int], list[Array]]
 
 
 def compressor_inputs(run: Run, event_log: Array | None) -> Inputs:

@@ -6,7 +6,7 @@ workers take equally many steps, and none is more than `lead` rounds ahead of an
 
 from collections import defaultdict
 from math import isfinite
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -18,7 +18,7 @@ from mpiddl.arrays import Array
 from mpiddl.event_log import ReplayOrder
 from mpiddl.train import Run
 
-Choices: TypeAlias = defaultdict[tuple[int, int], list[int]]  # by bucket and rank
+type Choices = defaultdict[tuple[int, int], list[int]]  # by bucket and rank
 
 
 class Arrivals(NamedTuple):

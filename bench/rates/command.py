@@ -7,7 +7,7 @@ library with each row's recursion. Rank 0 judges a row as soon as all its result
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TypeAlias, cast
+from typing import cast
 
 from bench.harness.jobs import Job, Outcome, Outcomes
 from bench.harness.pool import rank_pool
@@ -30,8 +30,8 @@ lazy from bench.rates.output import Output
 lazy from bench.rates.recursions import check_library
 
 MAX_RANKS = MANY_WORKERS + 1  # of a short run, with its server
-Result: TypeAlias = "Measurement | BoundMeasurement | dict[str, Check]"
-Task: TypeAlias = Callable[[], Result]
+type Result = Measurement | BoundMeasurement | dict[str, Check]
+type Task = Callable[[], Result]
 
 
 def library_jobs(methods: Sequence[Method], seed: int, ranks: int) -> list[Job]:

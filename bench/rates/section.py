@@ -1,7 +1,6 @@
 """The report's section on the table of rates."""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeAlias
 
 lazy from matplotlib.figure import Figure
 
@@ -15,7 +14,7 @@ from bench.report.results import ResultFolder
 from bench.report.slides import light_colour
 from bench.report.tables import badge, data_table, scrollable
 
-Draw: TypeAlias = Callable[[Sequence[ExponentRecord], Callable[[str], str]], "Figure"]
+type Draw = Callable[[Sequence[ExponentRecord], Callable[[str], str]], Figure]
 
 INTRODUCTION = (
     "How the error scales with the steps T, the workers n and a method's own variables, on hard "

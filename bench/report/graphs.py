@@ -6,7 +6,6 @@ Edges and spectral gaps are computed from the mixing matrices used in training.
 from collections.abc import Callable, Sequence
 from functools import reduce
 from math import cos, pi, sin
-from typing import TypeAlias
 
 import numpy as np
 
@@ -16,7 +15,7 @@ from mpiddl.architecture import topology
 from mpiddl.architecture.topology import Matrix, find_topology, matrix_cycle
 from mpiddl.errors import ConfigurationError
 
-Point: TypeAlias = tuple[float, float]
+type Point = tuple[float, float]
 RANKS = 16  # ranks drawn: a 4 x 4 torus, a 4-dimensional hypercube
 RADIUS = 44.0
 DOT_RADIUS = 3.4

@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from html import escape
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import quote
 
 
@@ -14,7 +14,7 @@ class Markup(str):
     __slots__ = ()
 
 
-Piece: TypeAlias = str | None
+type Piece = str | None
 STYLE = (Path(__file__).parent / "style.css").read_text("utf-8")
 VOID = frozenset({"br", "img", "link", "meta"})  # elements without a closing tag
 

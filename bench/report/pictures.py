@@ -14,7 +14,7 @@ from functools import partial
 from html import escape
 from io import StringIO
 from itertools import count
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
 lazy from matplotlib import style
@@ -42,8 +42,8 @@ COLOURS = (
 MODE_COLOURS = {"bsp": "blue", "local": "green", "ssp": "orange", "asp": "purple"}
 MIN_PLOTS_TO_SHARE = 24  # fewer take less time than importing Matplotlib elsewhere
 
-Drawing: TypeAlias = Callable[[], Markup]  # picklable
-Renderer: TypeAlias = Callable[[Sequence[Drawing]], Iterable[Markup]]  # calls each, in order
+type Drawing = Callable[[], Markup]  # picklable
+type Renderer = Callable[[Sequence[Drawing]], Iterable[Markup]]  # calls each, in order
 
 _figure_ids = count(1)
 _postponed: ContextVar[list[Drawing] | None] = ContextVar("postponed", default=None)

@@ -7,7 +7,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from bench.harness.timelines.bars import Timeline
 from bench.output.migrate import upgrade
@@ -23,8 +23,6 @@ from bench.output.schema import (
     build,
 )
 from mpiddl.errors import ConfigurationError
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -80,7 +78,7 @@ def _load(path: Path) -> Any:
         raise ConfigurationError(f"{path} is not valid JSON ({error}): run bench again") from None
 
 
-def read_records(kind: type[T], path: Path, optional: bool = False) -> list[T]:
+def read_records[T](kind: type[T], path: Path, optional: bool = False) -> list[T]:
     """Read a file that holds a list of records; an `optional` one may be missing."""
     entries = [] if optional and not path.exists() else upgrade(path.stem, _load(path))
     if not isinstance(entries, list):

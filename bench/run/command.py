@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from time import perf_counter
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from bench.harness import variants
 from bench.harness.device import require_device
@@ -44,8 +44,6 @@ MEASURE_ON_HOSTS = (
     "python -m mpiddl bench links --only scaling"
 )
 
-Saving = TypeVar("Saving", bound=FolderOptions)
-
 
 def _memory(comm: MPICommunicator) -> dict[str, Any]:
     """Return on rank 0 its peak memory and the largest of the other ranks; collective."""
@@ -73,7 +71,9 @@ def _compare_cells(
         results.add_cells(CellResults(runs, choice, runner.outcomes, network.name))
 
 
-def with_folder(comm: MPICommunicator, options: Saving, console: Any) -> Saving:
+def with_folder[Saving: FolderOptions](
+    comm: MPICommunicator, options: Saving, console: Any
+) -> Saving:
     """Return the options with a new folder under out/, unless they name one; collective."""
 
     def create() -> Path | None:

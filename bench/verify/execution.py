@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from bench.harness.interleaving import run_interleaved
 from bench.harness.jobs import Execution, Job, Outcome, Outcomes
@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
 
-T = TypeVar("T")
 MAX_RUNS = 32  # in flight on a communicator
 
 
@@ -92,7 +91,7 @@ class TrialRunner(JobRunner):
             job.key: outcome_of(job, simulated[job.key], under_mpi.get(job.key)) for job in jobs
         }
 
-    def divide(self, title: str, function: Callable[[Any], T], items: Sequence[Any]) -> list[T]:
+    def divide[T](self, title: str, function: Callable[[Any], T], items: Sequence[Any]) -> list[T]:
         """Apply `function` to all `items`; return the results on rank 0; collective.
 
         Just enough ranks work to keep the cores busy, since each imports and caches for itself.

@@ -7,7 +7,7 @@ are decoded together, so that each block of the mean is finished while it is in 
 
 from collections.abc import Iterable
 from itertools import chain
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 import numpy as np
 
@@ -15,7 +15,7 @@ from mpiddl.arrays import Array, block_slices_of, blocks_with_scratch, namespace
 from mpiddl.compression import ChannelState, decodes_by_blocks
 from mpiddl.compression.base import BlockMessage, SparseMessage, is_sparse
 
-Message: TypeAlias = "Array | SparseMessage | BlockMessage"
+type Message = Array | SparseMessage | BlockMessage
 
 SAMPLED_ENTRIES = 2**14  # of all messages of a mean, so that memory does not grow with the workers
 

@@ -7,7 +7,7 @@ worker. `SequentialServer` queues single pushes, and saves memory by replying fr
 from functools import cached_property
 from math import nan
 from operator import attrgetter
-from typing import Any, ClassVar, TypeAlias
+from typing import Any, ClassVar
 
 from mpiddl.architecture import ExchangeContext
 from mpiddl.architecture.shards import Shard, open_downlink, open_uplink
@@ -18,7 +18,7 @@ from mpiddl.compression import Channel, ChannelState, is_uncompressed, restart_s
 from mpiddl.errors import ProtocolError
 from mpiddl.layout import intersect
 
-Reply: TypeAlias = tuple[ChannelState, Array]  # the state that encoded it, and its payload
+type Reply = tuple[ChannelState, Array]  # the state that encoded it, and its payload
 PUSH_TAG = 0
 PULL_TAG = 1
 _is_done = attrgetter("done")

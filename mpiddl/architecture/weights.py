@@ -16,14 +16,14 @@ Source  Xiao & Boyd, "Fast linear iterations for distributed averaging", Systems
 from collections.abc import Callable, Sequence
 from functools import reduce
 from hashlib import sha256
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 
-Matrix: TypeAlias = np.ndarray[Any, np.dtype[np.float64]]
+type Matrix = np.ndarray[Any, np.dtype[np.float64]]
 
 
 def adjacency(w: Matrix) -> Any:

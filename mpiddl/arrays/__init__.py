@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from enum import IntEnum
 from functools import lru_cache, partial
 from math import isfinite
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -24,7 +24,7 @@ from mpiddl.arrays.kernels import fused, specialized
 from mpiddl.devices import device_of, wait_for
 from mpiddl.system.extras import LIBRARY_PREFIXES
 
-Array: TypeAlias = Any  # np.ndarray or cupy.ndarray: 1-D and C-contiguous unless stated otherwise
+type Array = Any  # np.ndarray or cupy.ndarray: 1-D and C-contiguous unless stated otherwise
 
 
 class Purpose(IntEnum):

@@ -17,13 +17,11 @@ decide branches. The function may update arrays in place and return one new arra
 
 from collections.abc import Callable
 from functools import cache, partial, wraps
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 import numpy as np
 
 from mpiddl.devices import device_of
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 KERNEL_NAMES: list[str] = []  # of all fused functions imported so far
 
@@ -73,7 +71,7 @@ class KernelSource(NamedTuple):
     name: str
 
 
-def fused(function: F) -> F:
+def fused[F: Callable[..., Any]](function: F) -> F:
     """Make an element-wise function a single kernel on a GPU; see the module docstring."""
     KERNEL_NAMES.append(_kernel_name(function))
 
@@ -86,7 +84,7 @@ def fused(function: F) -> F:
     return cast(F, call)
 
 
-def specialized(function: F, xp: Any) -> F:
+def specialized[F: Callable[..., Any]](function: F, xp: Any) -> F:
     """Return a fused function for calls with `xp` only; on NumPy this saves the dispatch."""
     return cast(F, cast(Any, function).__wrapped__) if xp is np else function
 

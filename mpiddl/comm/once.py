@@ -3,10 +3,8 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TypeVar, cast
+from typing import cast
 
-A = TypeVar("A")
-T = TypeVar("T")
 _values: ContextVar[dict[object, object]] = ContextVar("values")
 
 
@@ -25,7 +23,7 @@ def is_simulating() -> bool:
     return _values.get(None) is not None
 
 
-def once_per_simulation(function: Callable[[A], T], argument: A) -> T:
+def once_per_simulation[A, T](function: Callable[[A], T], argument: A) -> T:
     """Return `function(argument)`, which the caller must not modify."""
     values = _values.get({})
     if (function, argument) not in values:

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from math import inf
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import numpy as np
 
@@ -20,8 +20,6 @@ from mpiddl.comm import Traffic
 from mpiddl.comm.memory import map_shared
 from mpiddl.comm.transfers import yield_cpu
 from mpiddl.errors import ConfigurationError, ProtocolError
-
-T = TypeVar("T")
 
 REPR_BYTES = 512  # bytes of text that ranks compare in one call
 # Larger objects, such as a data set, are broadcast. MPICH gathers unequal parts in small pieces,
@@ -106,7 +104,7 @@ class OutOfBand:
         objects: list[Any] | None = self._out_of_band.gather(obj, root=0)
         return objects
 
-    def scatter(self, objects: Sequence[T]) -> T:
+    def scatter[T](self, objects: Sequence[T]) -> T:
         """Return this rank's entry of the `objects` that rank 0 passes; collective."""
         self.rendezvous()
         own: T = self._out_of_band.scatter(objects, root=0)

@@ -12,7 +12,7 @@ Source  Graham & Shipman, "MPI support for multi-core architectures: optimized s
 """
 
 from collections.abc import Callable, Iterator
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -24,7 +24,7 @@ MEDIUM_BYTES = 64 << 10  # bytes of a vector, up to which every rank has its own
 MAX_CACHED_VIEWS = 512
 
 # An operation yields at each barrier. Until the first, it only writes to its part of the slots.
-Steps: TypeAlias = Iterator[None]
+type Steps = Iterator[None]
 
 
 class Slots:

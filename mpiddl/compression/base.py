@@ -9,7 +9,7 @@ algorithm. `capacity` is the maximum payload size in bytes.
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, ClassVar, NamedTuple, TypeAlias
+from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
 
@@ -17,7 +17,7 @@ from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.compression.sparse_entries import SparseEntries
 from mpiddl.registry import ComponentSpec
 
-Shapes: TypeAlias = tuple[tuple[int, ...], ...]
+type Shapes = tuple[tuple[int, ...], ...]
 """Shapes of the layers that a vector is made of, in order."""
 
 
@@ -217,7 +217,7 @@ class SparseMessage(NamedTuple):
     entries: Callable[[Array], SparseEntries]
 
 
-BlockDecoder: TypeAlias = Callable[[slice, Array], None]
+type BlockDecoder = Callable[[slice, Array], None]
 """`decode(part, out)` writes the entries `part`, which start at a multiple of 8, to `out`."""
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import wraps
 from inspect import Parameter, signature
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.direct import MemorylessChannel
@@ -19,7 +19,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.registry import C, Registry, split_arguments
 from mpiddl.variant import Variant, default_optimizers, refuse_implied_local_adam
 
-Recipe: TypeAlias = Callable[..., Variant]
+type Recipe = Callable[..., Variant]
 
 # Besides `compressor` and `reduce`, these are the options that warnings advise.
 ARCHITECTURE_OPTIONS = {"reduce": str, "gamma": float, "down": str, "group": int}

@@ -16,7 +16,6 @@ Cost    for a user's problem, one more vector (d,) and a copy of each gradient
 from collections.abc import Iterable, Iterator
 from itertools import takewhile
 from operator import itemgetter
-from typing import TypeAlias
 
 from mpiddl.arrays import is_builtin, namespace
 from mpiddl.comm.once import is_simulating
@@ -25,7 +24,7 @@ from mpiddl.problems.parts import Layer
 from mpiddl.problems.placement import OnDevice
 from mpiddl.replica import Replica
 
-LayerEvent: TypeAlias = tuple[Event, int]
+type LayerEvent = tuple[Event, int]
 
 
 class GradientEvents:

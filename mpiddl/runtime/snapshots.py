@@ -6,7 +6,7 @@ import shutil
 import tempfile
 import zlib
 from pathlib import Path
-from typing import IO, Any, TypeAlias
+from typing import IO, Any
 from weakref import WeakValueDictionary, finalize
 
 import numpy as np
@@ -18,7 +18,7 @@ from mpiddl.system.symlinks import remove_link
 
 MAX_MEMORY_BYTES = 4 << 20  # per rank
 # By name: lists that only grow, and dicts whose values are replaced but never modified.
-Tables: TypeAlias = dict[str, Any]
+type Tables = dict[str, Any]
 
 
 class _File:
@@ -178,7 +178,7 @@ class Journal:
     def read(self, location: dict[str, Any] | None) -> Tables:
         """Return the tables up to the record at `location`; CheckpointError if one is damaged."""
         records = []
-        tables = Tables()
+        tables: Tables = {}
         while location is not None:
             records.append(json.loads(self.snapshots.read(location).tobytes()))
             location = records[-1]["previous"]

@@ -6,14 +6,11 @@ progress thread has no stream of its own, and continues on that of the latest ca
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import Generic, TypeVar
 
 from mpiddl.devices import Stream, wait_for
 
-S = TypeVar("S", bound=Stream)
 
-
-class CallerStream(Generic[S]):
+class CallerStream[S: Stream]:
     """The `current` stream of the latest caller; `use` makes a stream current in a context."""
 
     def __init__(

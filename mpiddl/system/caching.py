@@ -1,12 +1,10 @@
 """A cache that is limited by the memory of its values, where `lru_cache` limits their number."""
 
 from collections.abc import Callable
-from typing import Any, TypeVar
-
-Value = TypeVar("Value")
+from typing import Any
 
 
-class BoundedCache(dict[tuple[Any, ...], Value]):
+class BoundedCache[Value](dict[tuple[Any, ...], Value]):
     """Results of the pure function `build` by its arguments, as in `cache[first, second]`.
 
     `bytes_of` estimates the memory of an entry. A full cache starts again, empty.

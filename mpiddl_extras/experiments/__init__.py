@@ -17,7 +17,7 @@ without error feedback. `require_control_fails` then lets the claim hold only if
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Literal, Protocol, TypeVar
+from typing import Any, Literal, Protocol
 
 import numpy as np
 
@@ -108,10 +108,9 @@ class Claim(Protocol):
 
 
 claims: Registry[Claim] = Registry("mpiddl_extras.experiments", "claim")
-C = TypeVar("C", bound=Claim)
 
 
-def register(name: str) -> Callable[[type[C]], type[C]]:
+def register[C: Claim](name: str) -> Callable[[type[C]], type[C]]:
     """Return a class decorator that adds the claim to `claims`, with its default settings."""
 
     def add(cls: type[C]) -> type[C]:

@@ -15,7 +15,7 @@ from functools import cache
 from math import ceil, exp, inf, log2, prod
 from pathlib import Path
 from statistics import fmean
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import numpy as np
 
@@ -25,7 +25,6 @@ from mpiddl.compression.low_rank import LowRankCompressor
 from mpiddl.recipes import ladder
 from mpiddl.variant import Variant
 
-T = TypeVar("T")
 TABLE = Path(__file__).with_name("ladder.csv")
 DENSE = "dense"
 GROUPED = "int8"  # the rung in which `launch` makes each host a group
@@ -257,7 +256,7 @@ def in_groups(group: int) -> str:
     return f"{sync} / {architecture}{option} / {channel}"
 
 
-def mildest(times: dict[T, float]) -> T:
+def mildest[T](times: dict[T, float]) -> T:
     """Return the first key whose time is within `TOLERANCE` of the least."""
     limit = (1 + TOLERANCE) * min(times.values())
     return next(key for key, seconds in times.items() if seconds <= limit)

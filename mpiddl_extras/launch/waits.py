@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import count
 from math import inf
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from mpi4py import MPI
 
@@ -32,8 +32,8 @@ WORKERS_PER_DELAY = 64  # larger jobs wait longer, which bounds the rate of mess
 SETTLING_TIME = 2.0  # seconds before a deadlock is an error; a signal reaches all ranks in less
 READ_EVERY = 64  # waits; a worker that is always last must still read its messages
 
-Owner: TypeAlias = tuple[int, int]  # a group or a model: its first worker, and a number
-Channel: TypeAlias = tuple[Owner, str]
+type Owner = tuple[int, int]  # a group or a model: its first worker, and a number
+type Channel = tuple[Owner, str]
 
 
 class Position(NamedTuple):

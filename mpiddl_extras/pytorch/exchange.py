@@ -17,7 +17,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from datetime import timedelta
 from functools import partial
 from math import inf
-from typing import Any, NamedTuple, NoReturn, TypeVar
+from typing import Any, NamedTuple, NoReturn
 
 import torch
 from torch import Tensor, nn
@@ -60,8 +60,6 @@ from mpiddl_extras.pytorch.saving.stored_layouts import StoredLayouts
 from mpiddl_extras.pytorch.saving.training_state import ResumeAdvice, TrainingState
 from mpiddl_extras.pytorch.script_check import ScriptCheck
 from mpiddl_extras.pytorch.tensors import as_array, caller_stream, on_stream
-
-T = TypeVar("T")
 
 
 class Handover(NamedTuple):
@@ -349,7 +347,7 @@ class ModelExchange(Session):
         if watchdog := self.driver.engine.watchdog:
             watchdog.timeout = inf if timeout is None else timeout.total_seconds()
 
-    def run(self, task: Task[T], name: str) -> T:
+    def run[T](self, task: Task[T], name: str) -> T:
         """Wait for `task`; an exception ends training on all ranks."""
         with self._public_call(name):
             return self.driver.wait(task, name)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -28,7 +28,6 @@ from mpiddl_extras.pytorch.saving.state_dicts import STATE_KEY, STEPS_KEY
 from mpiddl_extras.pytorch.saving.training_state import ResumeAdvice
 from mpiddl_extras.pytorch.state import equalize_state, to_arrays, to_numpy, to_tensors
 
-T = TypeVar("T")
 RESUME_ADVICE = ResumeAdvice("To continue exactly, use save(folder) and load(folder)")
 
 
@@ -198,7 +197,7 @@ class OptimizerExchange(ModelExchange):
             lines += [f"{name}={value} in group {index}" for name, value in numbers if options]
         return lines
 
-    def _checkpoint(
+    def _checkpoint[T](
         self, call: str, extra: Any, start: Callable[[], Task[T]], optional: bool = False
     ) -> T:
         if call == "save":

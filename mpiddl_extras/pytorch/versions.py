@@ -3,14 +3,10 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import wraps
-from typing import ParamSpec, TypeVar
 
 import torch
 
 from mpiddl.errors import MpiddlError
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 # The extra `torch` of setup.cfg admits exactly this range.
 OLDEST_TESTED = "2.3"
@@ -46,7 +42,7 @@ def note_untested_version() -> Iterator[None]:
         raise
 
 
-def with_version_note(set_up: Callable[P, T]) -> Callable[P, T]:
+def with_version_note[**P, T](set_up: Callable[P, T]) -> Callable[P, T]:
     """Decorate `set_up` so that it runs inside `note_untested_version`."""
 
     # With contextlib's own decorator, warnings would point to contextlib, not to the user's line.

@@ -1,7 +1,7 @@
 """The workers of the NumPy reference implementation: their models, local steps and snapshots."""
 
 from collections.abc import Callable, Generator, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -12,9 +12,9 @@ from theory.curves.objective import Objective
 from theory.curves.optimizers import OptimizerState
 
 ALL = slice(None)
-UpdateRule: TypeAlias = Generator[None]
+type UpdateRule = Generator[None]
 """An update rule for one block. It yields while it needs something that is not yet computed."""
-Observer: TypeAlias = Callable[[int, Array, Array], None]
+type Observer = Callable[[int, Array, Array], None]
 """Called with the step, the models and the gradients (n, S, d) of a synchronous algorithm."""
 
 

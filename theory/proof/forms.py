@@ -14,7 +14,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cache, cached_property
 from types import MappingProxyType
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import sympy as sp
 from sympy.printing.str import StrPrinter
@@ -96,11 +96,10 @@ class Scalar:
 
 Atom = Inner | Norm | RootMeanSquare | Scalar
 ONE = Scalar("1")
-_Term = TypeVar("_Term")
 
 
 @dataclass(frozen=True)
-class _Combination(Generic[_Term]):
+class _Combination[_Term]:
     """An immutable, hashable mapping from terms to their coefficients."""
 
     terms: Mapping[_Term, sp.Expr]

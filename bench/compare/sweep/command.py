@@ -11,7 +11,7 @@ from math import inf, nan
 from operator import attrgetter
 from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
 import numpy as np
 
@@ -43,7 +43,6 @@ if TYPE_CHECKING:
 
 
 EXIT_UNFINISHED = 3  # after --time-limit
-T = TypeVar("T")
 RESULT_FILES = {
     "sweep.json": json_keys("epochs batch seeds stragglers left_out"),
     "sweep.csv": Signature(("problem,sharding,name,workers,variant,",)),
@@ -58,7 +57,7 @@ RESULT_FILES = {
 }
 
 
-def _from_all(comm: MPICommunicator, work: Callable[[], T]) -> list[T]:
+def _from_all[T](comm: MPICommunicator, work: Callable[[], T]) -> list[T]:
     """Return each rank's result of `work`, or raise the first error on all ranks; collective."""
     own: T | MpiddlError
     try:

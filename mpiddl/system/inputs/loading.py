@@ -6,15 +6,14 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, TypeAlias, TypeVar, cast
+from typing import Any, cast
 lazy import logging
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.inputs.errors import escaped
 lazy from mpiddl.system.inputs.tables import read_bytes
 
-T = TypeVar("T")
-Reader: TypeAlias = Callable[[Path, bytes], T]  # parses the contents of a file
+type Reader[T] = Callable[[Path, bytes], T]  # parses the contents of a file
 
 MAX_BYTES = 160_000_000
 
@@ -28,7 +27,7 @@ class _Scope:
 _scopes: list[_Scope] = []
 
 
-def load(reader: Reader[T], path: str) -> T:
+def load[T](reader: Reader[T], path: str) -> T:
     """Return the parsed contents of a file. They are cached, so do not modify them."""
     for scope in reversed(_scopes):
         if (reader, path) in scope.files:
@@ -36,7 +35,7 @@ def load(reader: Reader[T], path: str) -> T:
     return _read(reader, path)
 
 
-def _read(reader: Reader[T], path: str) -> T:
+def _read[T](reader: Reader[T], path: str) -> T:
     with suppress(ValueError):  # an invalid path, which `read_bytes` reports
         path = os.path.expanduser(path)  # a shell leaves the ~ inside a variant string
     file = Path(path)

@@ -24,7 +24,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import chain, compress, islice, pairwise, product, zip_longest
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -39,7 +39,7 @@ from mpiddl.system.inputs.errors import (
 )
 from mpiddl.system.inputs.fields import field_key
 
-Array: TypeAlias = Any
+type Array = Any
 
 SAMPLE_LINES = 100  # from which the format is detected
 SAMPLE_CELLS = 20  # of each of them

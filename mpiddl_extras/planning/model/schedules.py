@@ -8,7 +8,6 @@ from collections.abc import Callable
 from functools import lru_cache, partial
 from math import log2
 from operator import mul
-from typing import TypeAlias
 
 import numpy as np
 
@@ -24,7 +23,7 @@ from mpiddl.schedule.sizes import normalized_size
 from mpiddl_extras.planning.model.collectives import PipelinedCost
 from mpiddl_extras.planning.model.transfers import PreemptiveTransfers, SerialTransfers
 
-Weights: TypeAlias = "Array | float"  # one for each bucket, or for all
+type Weights = Array | float  # one for each bucket, or for all
 
 DEFAULT_SCHEDULE = "fused:25MB"  # of `launch`, and of PyTorch's DDP
 SPLIT = ",split=yes"

@@ -6,15 +6,13 @@ thread, and either may be inside such a block when the other takes its turn.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import torch
 
 from mpiddl_extras.pytorch.internals import InferenceMode
 from mpiddl_extras.rules.runtime.execution import Header
 from mpiddl_extras.rules.runtime.suspending import SuspendingWorker
-
-T = TypeVar("T")
 
 
 class Mode(NamedTuple):
@@ -82,7 +80,7 @@ class TorchWorker(SuspendingWorker):
         """End the rule, which leaves its open blocks."""
         self._in_own_modes(super().close)
 
-    def _in_own_modes(self, action: Callable[[], T]) -> T:
+    def _in_own_modes[T](self, action: Callable[[], T]) -> T:
         # This mode has no setter. Its block also restores the loop's mode of autograd.
         with InferenceMode(self._is_inference):
             of_loop = _swap_modes(self._modes)

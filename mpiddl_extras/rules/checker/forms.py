@@ -16,10 +16,9 @@ if it were the square of an unknown in a third part, NUMBER.
 
 from collections.abc import Iterable
 from fractions import Fraction
-from typing import NamedTuple, Self, TypeVar
+from typing import NamedTuple, Self
 
 MEAN, DEVIATION, NUMBER = range(3)
-K = TypeVar("K")
 
 
 class Unknown(NamedTuple):
@@ -46,7 +45,7 @@ class Product(NamedTuple):
     power: int = 0
 
 
-class ExactSum(dict[K, Fraction]):
+class ExactSum[K](dict[K, Fraction]):
     """A linear combination of keys. It stores no zeros, so equal combinations compare equal."""
 
     @classmethod

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, fields
 from fractions import Fraction
 from math import lcm
-from typing import Any, TypeVar
+from typing import Any
 
 from mpiddl_extras.rules.checker.check import Claim
 from mpiddl_extras.rules.checker.errors import RejectedError
@@ -14,7 +14,6 @@ from mpiddl_extras.rules.prover.descent.theorem import DescentCertificate
 from mpiddl_extras.rules.prover.last_iterate.theorem import LastIterateCertificate
 from mpiddl_extras.rules.prover.theorem import Certificate
 
-T = TypeVar("T")
 FORMAT = 1
 MAX_CLAIMS = 16  # in a list; the search makes fewer, and each takes time to check
 MAX_DIGITS = 400  # of a numerator, and of a claim's common denominator; more only slow the check
@@ -102,11 +101,11 @@ def last_iterate_from_json(saved: Mapping[str, Any]) -> LastIterateCertificate:
     return LastIterateCertificate(decay, _descent_claim(saved.get("bound")))
 
 
-def _optional(entry: object, read: Callable[[object], T]) -> T | None:
+def _optional[T](entry: object, read: Callable[[object], T]) -> T | None:
     return None if entry is None else read(entry)
 
 
-def _list(entries: object, read: Callable[[object], T]) -> list[T]:
+def _list[T](entries: object, read: Callable[[object], T]) -> list[T]:
     if not isinstance(entries, list) or len(entries) > MAX_CLAIMS:
         raise RejectedError(f"it has something else in the place of a list of up to {MAX_CLAIMS}")
     return [read(entry) for entry in entries]

@@ -3,13 +3,12 @@
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 from mpiddl_extras.rules.checker.algorithm import read_algorithm
 from mpiddl_extras.rules.checker.errors import NoProofError
 from mpiddl_extras.rules.prover.theorem import BaseQuestion, round_down
 
-T = TypeVar("T")
 MAX_DOUBLINGS = 12  # of the first step size that is tried
 # Until one has a proof, the step size is divided by these in turn, by 2^20 in all. Few rules need
 # the last ones, whose longer strides keep a failing search short.
@@ -38,7 +37,7 @@ def first_step(question: BaseQuestion[Any, Any]) -> tuple[float, bool]:
     raise refusals[0]
 
 
-def rising_proofs(
+def rising_proofs[T](
     attempt: Callable[[float], T | None], first: float, resolution: float
 ) -> list[tuple[float, T]]:
     """Return the step sizes at which `attempt` found something, and what, in rising order.

@@ -19,7 +19,7 @@ from decimal import ROUND_CEILING, ROUND_FLOOR, Context
 from fractions import Fraction
 from functools import lru_cache
 from math import inf, nextafter
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from mpiddl_extras.rules.checker.algorithm import read_algorithm
 from mpiddl_extras.rules.checker.check import Bound, Claim, Conditions, Constants
@@ -35,8 +35,6 @@ from mpiddl_extras.rules.checker.reading import reads_workers
 from mpiddl_extras.rules.prover.template import make_template
 from mpiddl_extras.rules.runtime.tracing import Rule
 
-ClaimType = TypeVar("ClaimType")
-BoundType = TypeVar("BoundType")
 DIGITS = 3  # of a printed constant
 
 
@@ -77,7 +75,7 @@ class Certificate(NamedTuple):
     floors: Sequence[Claim] = ()
 
 
-class BaseQuestion(ABC, Generic[ClaimType, BoundType]):
+class BaseQuestion[ClaimType, BoundType](ABC):
     """A rule on n workers, under some assumptions. It checks each claim about them only once."""
 
     def __init__(self, rule: Rule, n: int, assumptions: Assumptions) -> None:

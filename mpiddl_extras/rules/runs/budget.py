@@ -2,11 +2,9 @@
 
 from collections.abc import Callable
 from time import thread_time
-from typing import TypeVar
 
 from mpiddl_extras.rules.formulas.time_limit import OutOfTime, cpu_time_limit
 
-T = TypeVar("T")
 MIN_SECONDS = 36  # by default; with start-up and report, a command then ends within 45
 SECONDS_PER_WORKER = 9
 
@@ -32,7 +30,7 @@ class Budget:
         """The seconds that are left."""
         return self._deadline - thread_time()
 
-    def attempt(self, stage: str, work: Callable[[], T]) -> T | None:
+    def attempt[T](self, stage: str, work: Callable[[], T]) -> T | None:
         """Return the result of `work`, or None after interrupting it if the time runs out."""
         try:
             if self.remaining <= 0:

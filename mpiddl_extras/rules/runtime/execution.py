@@ -17,7 +17,7 @@ from hashlib import blake2b
 from inspect import signature
 from itertools import repeat
 from traceback import walk_stack
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 from greenlet import getcurrent, greenlet
@@ -54,7 +54,6 @@ from mpiddl_extras.rules.runtime.worker import SAMPLE, Call, Work, Worker, Worke
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-T = TypeVar("T")
 Transfer = Callable[[Communicator], Task[Array]]
 # Up to here, ranks spin while they wait for messages. One that slept for a header would lose its
 # core to them, and a round would take five times as long.
@@ -139,14 +138,14 @@ class Processes:
         self.ranks = [comm.rank] if comm else list(range(n))  # of this process's workers
         self._simulator = Simulator(len(self.ranks), ZERO_COST_NETWORK)
 
-    def allgather(self, values: list[T]) -> list[T]:
+    def allgather[T](self, values: list[T]) -> list[T]:
         """Return the values of all workers, given those of this process; collective."""
         if not self.comm:
             return values
         spin = self.comm.ranks_per_core <= SPINNING_RANKS_PER_CORE
         return self.comm.allgather_short(*values, spin=spin)
 
-    def gather(self, values: list[T]) -> list[T] | None:
+    def gather[T](self, values: list[T]) -> list[T] | None:
         """Like `allgather`, but return None on ranks other than 0."""
         return self.comm.gather(*values) if self.comm else values
 

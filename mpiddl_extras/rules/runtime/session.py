@@ -7,7 +7,7 @@ collective call of the loop, or an error. So ranks that go different ways raise,
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from traceback import clear_frames
-from typing import TYPE_CHECKING, NoReturn, TypeVar
+from typing import TYPE_CHECKING, NoReturn
 
 from mpiddl.comm.out_of_band import stall_check
 from mpiddl.comm.watchdog import WARN_AFTER, Watchdog
@@ -20,7 +20,6 @@ from mpiddl_extras.rules.runtime.suspending import SuspendingWorker
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
 
-T = TypeVar("T")
 MAX_IDLE_ROUNDS = 1000  # in a row without a gradient; more are taken for an endless loop
 ERROR_WAIT = 10.0  # seconds for which a failed rank tries to tell the others; they may be blocked
 
@@ -40,7 +39,7 @@ class WatchedProcesses(Processes):
         super().__init__(comm.size, comm)
         self._watchdog = _HeaderWatchdog(comm.rank, WARN_AFTER, timeout)
 
-    def allgather(self, values: list[T]) -> list[T]:
+    def allgather[T](self, values: list[T]) -> list[T]:
         """Return the values of all workers, given that of this rank; collective."""
         if isinstance(values[0], Header) and values[0].error:
             self._watchdog.timeout = ERROR_WAIT

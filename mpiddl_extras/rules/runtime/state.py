@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import combinations, islice
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from mpiddl.arrays import Array
 from mpiddl_extras.rules.runtime.private_arrays import PrivateArrays
@@ -22,7 +22,6 @@ from mpiddl_extras.rules.runtime.users_code import (
     watching_none_tests,
 )
 
-T = TypeVar("T")
 Place = tuple[str, int, int]  # a function's file and first line, and an instruction's offset
 EXPLICIT_TESTS = frozenset({"hasattr", "AttributeError"})  # for a name without a value
 
@@ -78,7 +77,7 @@ class StateUsage:
                     return Finding(back_to_zero=places)
         return None
 
-    def restarting(self, start_run: Callable[[], Iterator[T]]) -> Iterator[T]:
+    def restarting[T](self, start_run: Callable[[], Iterator[T]]) -> Iterator[T]:
         """Yield each round of a run once, although `Restart` makes the run start again."""
         finished = 0
         while True:
@@ -94,7 +93,7 @@ class StateUsage:
             except Restart as restart:
                 self.learn(restart.args[0])
 
-    def _watching_first(self, run: Iterator[T]) -> Iterator[T]:
+    def _watching_first[T](self, run: Iterator[T]) -> Iterator[T]:
         def check(value: object) -> None:
             for zero, place in reversed(self.new_zeros or []):
                 if value is zero and place not in self.none_places:

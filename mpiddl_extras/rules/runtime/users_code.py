@@ -14,9 +14,8 @@ from functools import lru_cache
 from operator import attrgetter
 from traceback import walk_tb
 from types import CodeType, FrameType
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 # Besides installed packages.
 LIBRARIES = sys.stdlib_module_names | {"bench", "mpiddl", "mpiddl_extras", "theory"}
 PREFIXES = "EXTENDED_ARG", "PRECALL"  # of the instruction that follows
@@ -85,7 +84,7 @@ def is_compared_with_none(code: CodeType, offset: int) -> bool:
     return any(operand.offset == offset for operand in _tests(code).values())
 
 
-def watching_none_tests(
+def watching_none_tests[T](
     action: Callable[[], T], check: Callable[[object], None], files: Collection[str]
 ) -> T:
     """Return `action()`, and pass to `check` each variable that it tests for None.

@@ -14,7 +14,6 @@ that all steps contribute equally and the right side is the variance sigma2 / n.
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import TypeAlias
 
 import numpy as np
 
@@ -24,8 +23,8 @@ from theory.common.weighted_mean import weighted_mean
 from theory.testbed import Floats, Oracle
 from theory.testbed.measured import NO_MESSAGES, RunStats, Trajectory, measure
 
-Values: TypeAlias = Mapping[str, float]
-Check: TypeAlias = Callable[[RunStats, Values], tuple[Floats, Floats | float]]
+type Values = Mapping[str, float]
+type Check = Callable[[RunStats, Values], tuple[Floats, Floats | float]]
 
 
 def mean_gradients(run: Trajectory, values: Values) -> Floats:

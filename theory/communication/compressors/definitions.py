@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from math import ceil, isqrt
 from statistics import NormalDist
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -23,7 +23,7 @@ from theory.communication.basic_compressors import (
 )
 from theory.communication.compressors.outcomes import MOMENTS
 
-Array: TypeAlias = Any
+type Array = Any
 INNER_RATIO = 0.05  # wrappers are defined around top-k of this ratio; per-layer around random-k
 
 
@@ -36,9 +36,9 @@ class DefinitionContext:
     updates: Array = None  # under error feedback, the inputs without the residual
 
 
-Definition: TypeAlias = Callable[[Array, DefinitionContext], Array]
-Options: TypeAlias = Mapping[str, Any]
-Random: TypeAlias = np.random.Generator
+type Definition = Callable[[Array, DefinitionContext], Array]
+type Options = Mapping[str, Any]
+type Random = np.random.Generator
 
 
 def _entries_kept(ratio: float, b: int) -> int:

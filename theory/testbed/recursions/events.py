@@ -10,15 +10,15 @@ import heapq
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from theory.common import choices
 
-Ints: TypeAlias = NDArray[np.int64]
-Durations: TypeAlias = Callable[[int, int], float]  # (worker, clock) -> compute time in seconds
+type Ints = NDArray[np.int64]
+type Durations = Callable[[int, int], float]  # (worker, clock) -> compute time in seconds
 
 
 @dataclass(frozen=True)

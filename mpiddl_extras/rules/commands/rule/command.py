@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 import numpy as np
 lazy from rich.console import Console
@@ -74,7 +74,6 @@ if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
     from mpiddl_extras.rules.runs.result import RuleAnalysis
 
-T = TypeVar("T")
 MAX_COMPARED_WORKERS = 16  # with more, "which one when" takes too long
 UNTIMED_RULE = "stale_sgd"  # "which one when" leaves it out, since a stale read saves no time
 RULES_PER_CORE = 8  # analysed at a time: enough to balance the load, few enough for the memory
@@ -245,14 +244,14 @@ def _tune_all(
         return collect(pending, partial(save_comparison, out, experiment, gap)), gap
 
 
-def _result_or_error(function: Callable[[], T]) -> T | ConfigurationError:
+def _result_or_error[T](function: Callable[[], T]) -> T | ConfigurationError:
     try:
         return function()
     except ConfigurationError as error:
         return error
 
 
-def _unless_any_failed(comm: MPICommunicator, outcome: T | ConfigurationError) -> T:
+def _unless_any_failed[T](comm: MPICommunicator, outcome: T | ConfigurationError) -> T:
     """Return this rank's result, or raise the first error of any rank on all; collective."""
     own_failure = str(outcome) if isinstance(outcome, ConfigurationError) else ""
     if failure := next(filter(None, comm.allgather(own_failure)), ""):
@@ -260,7 +259,7 @@ def _unless_any_failed(comm: MPICommunicator, outcome: T | ConfigurationError) -
     return cast(T, outcome)
 
 
-def _on_every_rank(comm: MPICommunicator, function: Callable[[], T]) -> T:
+def _on_every_rank[T](comm: MPICommunicator, function: Callable[[], T]) -> T:
     """Return this rank's result; a ConfigurationError on any rank is raised on all; collective."""
     return _unless_any_failed(comm, _result_or_error(function))
 
@@ -437,7 +436,7 @@ def _train_under_mpi(
     return trainings
 
 
-def _share_out(
+def _share_out[T](
     comm: MPICommunicator,
     study: Callable[[UserRule, Training | None], T],
     rules: Sequence[UserRule],

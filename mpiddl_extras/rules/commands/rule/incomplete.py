@@ -9,7 +9,6 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from time import monotonic
-from typing import TypeVar
 
 from bench.output.files import write, write_text
 from mpiddl.errors import ConfigurationError
@@ -19,7 +18,6 @@ from mpiddl_extras.rules.runs.ranking import rank
 from mpiddl_extras.rules.runs.scoring import Curves
 lazy from mpiddl_extras.rules.runs.result import RuleAnalysis
 
-T = TypeVar("T")
 COMPARISON_JSON = "comparison.incomplete.json"
 COMPARISON_CSV = "comparison.incomplete.csv"
 RULES_JSON = "rules.incomplete.json"
@@ -28,7 +26,7 @@ ALWAYS_SAVED_ROWS = 50
 SAVE_INTERVAL = 60.0  # seconds
 
 
-def collect(results: Iterable[T], save: Callable[[list[T]], Path]) -> list[T]:
+def collect[T](results: Iterable[T], save: Callable[[list[T]], Path]) -> list[T]:
     """Return all `results`, and `save` those so far as they arrive and if the rest fails."""
     finished: list[T] = []
     saved_at = monotonic()
