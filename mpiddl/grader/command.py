@@ -1,7 +1,6 @@
 """The options of `python -m mpiddl.examples.check_program`, and the verdict that it prints."""
 
 import ast
-import inspect
 import sys
 from argparse import ArgumentParser, Namespace
 from pathlib import Path
@@ -24,6 +23,7 @@ from mpiddl.grader.judging import (
 from mpiddl.grader.runs import Program, replaceable_buffers
 from mpiddl.names import parse_variant
 from mpiddl.system import extras
+from mpiddl.system.signatures import signature
 
 LIMITS = """\
 This is a test on {rounds} rounds with lr = {lr}, not a proof. It cannot check your own random
@@ -127,7 +127,7 @@ def check_signature(parser: ArgumentParser, program: Program) -> None:
         parser.error(f"{program.path} must define train(comm, gradient, x, steps, lr)")
 
     try:
-        inspect.signature(train).bind("comm", "gradient", "x", "steps", "lr", **program.arguments)
+        signature(train).bind("comm", "gradient", "x", "steps", "lr", **program.arguments)
     except TypeError as error:
         parser.error(f"train: {error}; pass its arguments after lr as NAME=VALUE")
 

@@ -29,6 +29,7 @@ from mpiddl.grader.messages import (
     measure_pickles,
     pickle_sizes,
 )
+from mpiddl.system.signatures import signature
 
 Method = Callable[..., object]
 Arguments = Mapping[str, Any]  # of one call, by the names of its parameters
@@ -205,7 +206,7 @@ class Traffic:
             wrapper = self._checking(method, name)
             return staticmethod(wrapper) if inspect.ismethod(method) else wrapper
 
-        parameters = inspect.signature(method).parameters.keys()
+        parameters = signature(method).parameters.keys()
         has_message = parameters & MESSAGE_PARAMETERS
         has_peers = parameters & {"dest", "source", "root", "target_rank", "sendbuf", "sendobj"}
         if has_message and has_peers:
@@ -224,10 +225,10 @@ class Traffic:
 
     def _counting(self, method: Method, name: str) -> Method:
         """Return a method that also counts what it sends, and remembers its request."""
-        signature = inspect.signature(method)
+        declared = signature(method)
 
         def call(*args: object, **kwargs: object) -> object:
-            bound = signature.bind(*args, **kwargs)
+            bound = declared.bind(*args, **kwargs)
             bound.apply_defaults()
             arguments = bound.arguments
             buffer = self._prepare(name, arguments)

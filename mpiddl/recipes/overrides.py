@@ -8,7 +8,7 @@ bsp / allreduce:reduce=scatter / ef+sign / whole / sgd:0.1
 from collections.abc import Callable
 from dataclasses import replace
 from functools import wraps
-from inspect import Parameter, signature
+from inspect import Parameter
 from typing import Any, cast
 
 from mpiddl.compression.channels import parse_channel
@@ -17,6 +17,7 @@ from mpiddl.compression.identity import Identity
 from mpiddl.compression.wrappers import AdaptiveWrapper, StagedWrapper
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import C, Registry, split_arguments
+from mpiddl.system.signatures import signature
 from mpiddl.variant import Variant, default_optimizers, refuse_implied_local_adam
 
 type Recipe = Callable[..., Variant]

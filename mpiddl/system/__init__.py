@@ -7,5 +7,5 @@ caching              a cache that is limited by memory
 inputs, validation   reading users' files; checking what they have typed
 saving, symlinks     writing files whole; links among them
 packages, extras     finding the project's other packages; the table of what the extras add
-lazy                 submodules that load on first use
+lazy, signatures     submodules that load on first use; parameters without their annotations
 """

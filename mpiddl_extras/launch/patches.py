@@ -41,7 +41,6 @@ import os
 from collections.abc import Callable
 from datetime import timedelta
 from functools import wraps
-from inspect import signature
 from typing import Any, NoReturn
 
 import torch
@@ -59,6 +58,7 @@ from torch.optim.optimizer import (
 
 from mpiddl.comm.guard import duplicate
 from mpiddl.errors import ConfigurationError
+from mpiddl.system.signatures import signature
 from mpiddl_extras.launch import distributed_checkpoint, slurm
 from mpiddl_extras.launch.ddp import SessionManager
 from mpiddl_extras.launch.group import ScriptGroup

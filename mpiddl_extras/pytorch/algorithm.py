@@ -6,7 +6,6 @@ optimizer only stores the mean. Where updates are exchanged, its inner optimizer
 
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, replace
-from inspect import signature
 from typing import Any, ClassVar
 
 import torch
@@ -23,6 +22,7 @@ from mpiddl.optim.momentum import Momentum
 from mpiddl.optim.sgd import SGD
 from mpiddl.runtime.param_writes import is_plain_average
 from mpiddl.synchronization.post_local import PostLocal
+from mpiddl.system.signatures import signature
 from mpiddl.variant import DEFAULTS, Variant, parse_channel
 from mpiddl.variant.spelling import normalized_parts
 from mpiddl_extras.pytorch.ownership import states_like

@@ -99,10 +99,10 @@ ONE = Scalar("1")
 
 
 @dataclass(frozen=True)
-class _Combination[_Term]:
+class _Combination[Term]:
     """An immutable, hashable mapping from terms to their coefficients."""
 
-    terms: Mapping[_Term, sp.Expr]
+    terms: Mapping[Term, sp.Expr]
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "terms", MappingProxyType(dict(self.terms)))

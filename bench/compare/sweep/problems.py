@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cache, cached_property, partial
-from inspect import signature, unwrap
+from inspect import unwrap
 from itertools import chain, islice
 from math import isfinite, nan
 from typing import Any, ClassVar, cast
@@ -24,6 +24,7 @@ from mpiddl.problems import Event, Problem, problem, problems
 from mpiddl.runtime.agreement import digest, digests, sketch_of
 from mpiddl.system import extras
 from mpiddl.system.inputs.errors import source_error
+from mpiddl.system.signatures import signature
 
 # Smaller than by default, so that the default sweep ends within half an hour.
 SIZE_OPTIONS: dict[str, dict[str, Any]] = {"hamlet_lstm": {"texts": 1536, "length": 8}}

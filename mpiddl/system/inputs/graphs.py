@@ -4,7 +4,6 @@ Its meaning can depend on the number of ranks; see `mpiddl.architecture.graph_fi
 """
 
 import ast
-import inspect
 import io
 import re
 from collections.abc import Iterable, Sequence
@@ -143,10 +142,7 @@ def _matrix_market(path: Path, text: str) -> GraphFile:
         if not rows == columns > 0 or len(body) != entries:  # SciPy would crash, or fill in zeros
             raise ValueError("the size line must give a square matrix, and match the entries")
 
-        # SciPy 1.18 warns unless it is told which sparse type to return; 1.14 has no such option.
-        has_option = "spmatrix" in inspect.signature(mmread).parameters
-        options = {"spmatrix": False} if has_option else {}
-        matrix = mmread(io.BytesIO(data), **options)
+        matrix = mmread(io.BytesIO(data), spmatrix=False)
     except (ValueError, OverflowError) as error:
         cause = f"the Matrix Market file cannot be read ({error})"
         raise file_error(path, None, cause, "Save it with scipy.io.mmwrite") from error

@@ -1,11 +1,11 @@
 """Checks of the rule, the graph and the compressor of a `RuleOptimizer`."""
 
 from functools import partial
-from inspect import signature
 
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.rules import diloco, majority_vote, one_bit_adam
+from mpiddl.system.signatures import signature
 from mpiddl_extras.rules.runtime.execution import UserRule
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
 from mpiddl_extras.rules.runtime.messages import compressor_of

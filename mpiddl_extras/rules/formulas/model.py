@@ -4,7 +4,6 @@ The rule is first traced with numbers. Each number is then replaced by a symbol,
 the trace is the same. `Model.round` gives the result, from which `moments` builds its equations.
 """
 
-import inspect
 import math
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -16,6 +15,7 @@ import numpy as np
 import sympy as sp
 from sympy.polys.fields import FracField
 
+from mpiddl.system.signatures import signature
 from mpiddl_extras.rules.formulas.graphs import Spectrum, distinct
 from mpiddl_extras.rules.formulas.symbols import (
     RESERVED,
@@ -251,7 +251,7 @@ class Model:
 
     def _read_options(self) -> None:
         """Give a symbol to each numeric default after the parameters worker, state and lr."""
-        for parameter in list(inspect.signature(self.rule.function).parameters.values())[3:]:
+        for parameter in list(signature(self.rule.function).parameters.values())[3:]:
             value = parameter.default
             if isinstance(value, Real) and not isinstance(value, bool) and math.isfinite(value):
                 is_taken = RESERVED.fullmatch(parameter.name)

@@ -3,7 +3,7 @@
 import os
 from collections.abc import Collection, Iterable, Mapping
 from functools import partial
-from inspect import Parameter, signature
+from inspect import Parameter
 from itertools import product
 from math import prod
 from pathlib import Path
@@ -13,6 +13,7 @@ from numpy import isscalar
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.rules import SHIPPED
+from mpiddl.system.signatures import signature
 from mpiddl.system.validation import (
     MAX_SIMULATED_RANKS,
     require_at_most,

@@ -5,7 +5,7 @@ import linecache
 import sys
 from contextlib import suppress
 from functools import lru_cache, partial
-from inspect import isfunction, signature
+from inspect import isfunction
 from itertools import islice
 from pathlib import Path
 from types import ModuleType
@@ -17,6 +17,7 @@ from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 from mpiddl.rules import survey
 from mpiddl.system.inputs.errors import escaped, file_error
+from mpiddl.system.signatures import signature
 from mpiddl_extras.rules.runs.setting import STEPS, Setting
 from mpiddl_extras.rules.runtime.execution import LANGUAGE, SIGNATURE, UserRule, run_directly
 from mpiddl_extras.rules.runtime.isolation import RuleFunction, code_of

@@ -1,11 +1,12 @@
 """What a theorem about a rule depends on, besides the losses: options, graphs and compressors."""
 
 from dataclasses import replace
-from inspect import Parameter, signature
+from inspect import Parameter
 
 import numpy as np
 
 from mpiddl.arrays import Array
+from mpiddl.system.signatures import signature
 from mpiddl_extras.rules.checker.algorithm import read_algorithm
 from mpiddl_extras.rules.checker.factors import exact
 from mpiddl_extras.rules.prover.wording import interval_text

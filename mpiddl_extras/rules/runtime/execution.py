@@ -14,7 +14,6 @@ from contextvars import copy_context
 from dataclasses import dataclass
 from functools import partial
 from hashlib import blake2b
-from inspect import signature
 from itertools import repeat
 from traceback import walk_stack
 from typing import TYPE_CHECKING, NamedTuple
@@ -30,6 +29,7 @@ from mpiddl.comm.out_of_band import format_ranks
 from mpiddl.comm.simulated import Simulator
 from mpiddl.errors import ConfigurationError, MpiddlError
 from mpiddl.system.inputs.errors import file_error, source_error
+from mpiddl.system.signatures import signature
 from mpiddl_extras.rules.runtime.arrays import ArrayState, Vector
 from mpiddl_extras.rules.runtime.draws import SharedDraws
 from mpiddl_extras.rules.runtime.isolation import IsolatedFunction, RuleFunction, code_of, suspended

@@ -122,7 +122,7 @@ def drawn(rng, registry, *given):
     for _ in range(1000):
         options = {}
         for one in parameters:
-            kind = getattr(one.annotation, "__name__", one.annotation)
+            kind = one.annotation
             if one.default is one.empty or rng.random() < 0.5:
                 if one.name in TEXTS:
                     options[one.name] = rng.choice(TEXTS[one.name])

@@ -6,7 +6,6 @@ import re
 import sys
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Iterator, Mapping, Sequence
-from inspect import signature
 from pathlib import Path
 from textwrap import fill
 from typing import Any
@@ -16,6 +15,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.rules import SHIPPED
 from mpiddl.system.inputs.errors import escaped, file_error
 from mpiddl.system.saving import is_stream, save_text, why_unwritable
+from mpiddl.system.signatures import signature
 from mpiddl_extras.logs.constants import number
 from mpiddl_extras.rules.checker.errors import RejectedError
 from mpiddl_extras.rules.commands.prove.heartbeat import heartbeat
