@@ -1,10 +1,10 @@
 """Defer termination signals until a checkpoint is written.
 
 Launchers signal a rank's whole process group, which includes the workers of a data loader. These
-must outlive a preemption signal, or the rank fails before it saves.
+must outlive a preemption signal, or the rank fails before it saves. Forked workers are
+protected here, and all others in system/child_processes.py.
 """
 
-import multiprocessing
 import os
 import signal
 import threading
@@ -33,9 +33,8 @@ class Signals:
         return self in _listeners
 
     def protect_children(self) -> None:
-        """Make the processes that are started from now on ignore preemption signals."""
+        """Make the processes that are forked from now on ignore preemption signals."""
         _protectors.add(self)
-        _multiprocessing_config()[__name__] = _IgnorePreemption()
 
     def install(self) -> None:
         """Start recording, unless this is not the main thread."""
@@ -49,8 +48,6 @@ class Signals:
     def restore(self) -> None:
         """Stop recording; the last listener reinstalls the previous handlers."""
         _protectors.discard(self)
-        if not _protectors:
-            _multiprocessing_config().pop(__name__, None)
         if self.installed and threading.current_thread() is threading.main_thread():
             _listeners.remove(self)
             if not _listeners:
@@ -82,24 +79,8 @@ def _reset_in_child() -> None:
     """Let a parent terminate its forked workers, but let them outlive a preemption signal."""
     _reset()
     if _protectors:
-        _ignore_preemption_signals()
-
-
-def _ignore_preemption_signals() -> None:
-    for number in PREEMPTION_SIGNALS:
-        signal.signal(number, signal.SIG_IGN)
-
-
-class _IgnorePreemption:
-    """Takes effect when it is unpickled: in spawned processes, which run no fork handler."""
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return _ignore_preemption_signals, ()
-
-
-def _multiprocessing_config() -> dict[str, Any]:
-    """Return the settings that `multiprocessing` passes to every process that it starts."""
-    return getattr(multiprocessing.current_process(), "_config", {})
+        for number in PREEMPTION_SIGNALS:
+            signal.signal(number, signal.SIG_IGN)
 
 
 os.register_at_fork(after_in_child=_reset_in_child)

@@ -1,6 +1,7 @@
 """The interface to the operating system: the launcher, memory, files and installed packages.
 
 launcher, startup    ranks, messages and exit codes; what is decided before MPI_Init
+child_processes      what the workers of a data loader need before they run
 commands             how a command ends after Ctrl-C or an error of the operating system
 host_memory, malloc  a host's free memory; the tuning of glibc's malloc
 caching              a cache that is limited by memory

@@ -181,29 +181,6 @@ def test_a_thread_can_train_after_the_main_thread_has_ended():
     assert (job.code, job.out, job.err) == (0, "-1.0\n", ""), job.all
 
 
-CHILDREN = """
-import multiprocessing, signal
-
-def exit_codes():
-    for method in ("fork", "spawn"):
-        context = multiprocessing.get_context(method)
-        child = context.Process(target=signal.raise_signal, args=[signal.SIGUSR2])
-        child.start()
-        child.join()
-        yield child.exitcode
-
-import numpy as np, mpiddl
-with mpiddl.Trainer(np.ones(3), "bsp"):
-    print(*exit_codes())
-print(*exit_codes())
-"""
-
-
-def test_children_outlive_a_warning_signal_while_a_trainer_is_open():
-    job = launch(1, ["-c", CHILDREN])
-    assert job.out.split() == ["0", "0", *[str(-signal.SIGUSR2)] * 2], job.all
-
-
 TIMEOUT = """
 import os, signal, sys, time, numpy as np, mpiddl
 from mpi4py.MPI import COMM_WORLD as world
