@@ -23,6 +23,7 @@ from mpiddl.grader.judging import (
 from mpiddl.grader.runs import Program, replaceable_buffers
 from mpiddl.names import parse_variant
 from mpiddl.system import extras
+from mpiddl.system.packages import make_room_for_users_compression
 from mpiddl.system.signatures import signature
 
 LIMITS = """\
@@ -178,6 +179,7 @@ def grade(parser: ArgumentParser, options: Namespace) -> None:
     )
     folder = str(Path(options.program).resolve().parent)
     sys.path.insert(0, folder)  # as `python mine.py` does, for the modules beside the program
+    make_room_for_users_compression()
     check_signature(parser, program)
 
     try:

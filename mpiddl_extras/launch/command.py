@@ -27,7 +27,9 @@ from mpiddl.system.launcher import (
     report_startup_error,
     require_own_launcher,
 )
+from mpiddl.system.packages import make_room_for_users_compression
 from mpiddl.system.saving import why_unwritable
+lazy from mpiddl.comm.guard import guard
 
 if TYPE_CHECKING:
     from mpi4py import MPI
@@ -94,9 +96,7 @@ def main(argv: Sequence[str]) -> int:
     options = parse(argv)
     if error := import_error():
         return report_startup_error(error)
-    from mpi4py import MPI  # lazy imports: --help needs neither MPI nor PyTorch
-
-    from mpiddl.comm.guard import guard
+    from mpi4py import MPI  # here, since --help needs neither MPI nor PyTorch
 
     with guard():
         world = MPI.COMM_WORLD
@@ -195,6 +195,7 @@ def _run(command: list[str], module: bool) -> None:
     sys.argv = command
     if not sys.flags.safe_path:
         sys.path[0] = os.getcwd() if module else os.path.dirname(os.path.realpath(command[0]))
+        make_room_for_users_compression()
     try:
         if module:
             runpy.run_module(command[0], run_name="__main__", alter_sys=True)
