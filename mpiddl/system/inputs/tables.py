@@ -7,21 +7,18 @@ Text is Unicode. The separator, decimal mark, header and index columns are detec
 skipped that could have been data gets a notice; anything ambiguous raises ConfigurationError.
 """
 
-import bz2
 import csv
-import gzip
 import io
 import json
-import lzma
 import re
 import unicodedata
-import zlib
 from array import array
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
+from importlib import import_module
 from itertools import chain, compress, islice, pairwise, product, zip_longest
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -59,7 +56,7 @@ NUMBER = {  # by decimal mark
     )
     for mark, group in ((".", ","), (",", "."))
 }
-OPENERS: dict[str, Callable[..., Any]] = {".gz": gzip.open, ".bz2": bz2.open, ".xz": lzma.open}
+OPENERS = {".gz": "gzip", ".bz2": "bz2", ".xz": "lzma", ".zst": "compression.zstd"}  # by module
 
 
 class TextLine(NamedTuple):
@@ -75,15 +72,15 @@ class _Record(NamedTuple):
 
 
 def read_bytes(path: Path, max_bytes: int) -> bytes:
-    """Return a file's contents, decompressed if its name ends in .gz, .bz2 or .xz."""
+    """Return a file's contents, decompressed if its name ends in .gz, .bz2, .xz or .zst."""
     try:
         if path.stat().st_size <= max_bytes:
-            with OPENERS.get(path.suffix.lower(), open)(path, "rb") as file:
+            with import_module(OPENERS.get(path.suffix.lower(), "io")).open(path, "rb") as file:
                 data = io.BytesIO()  # one large read would allocate `max_bytes`
                 while data.tell() <= max_bytes:
                     if not data.write(file.read(io.DEFAULT_BUFFER_SIZE)):
                         return data.getvalue()
-    except (OSError, ValueError, EOFError, lzma.LZMAError, zlib.error) as error:
+    except Exception as error:  # each format has its own
         cause = f"the file cannot be read ({getattr(error, 'strerror', None) or error})"
         raise file_error(path, None, cause, "Check the path and the file") from error
     cause = f"the contents exceed the limit of {max_bytes / 1e6:g} MB"

@@ -34,7 +34,8 @@ from theory.testbed import Floats
 MAX_CHOICES = 6  # that a message offers, which keeps it to a few lines
 MIN_RISES = 9  # of a counter that also repeats or restarts; a verdict needs ten points
 RISES_PER_RESTART = 2  # a measurement falls about as often as it rises
-FILE_ENDING = re.compile(r"(?i)(\s*\(\d+\))?(\.(csv|tsv|txt|json|gz|bz2|xz))*$")  # " (2).csv.gz"
+# As in " (2).csv.gz".
+FILE_ENDING = re.compile(r"(?i)(\s*\(\d+\))?(\.(csv|tsv|txt|json|gz|bz2|xz|zst))*$")
 
 
 def find_roles(table: Table, overrides: Mapping[str, str], notices: list[str]) -> dict[str, int]:
