@@ -28,8 +28,8 @@ def to_state_dicts(value: Any) -> Any:
     """Replace the stateful objects in nested containers by their state dicts."""
     if _is_stateful(value):
         return value.state_dict()
-    if type(value) is dict:
-        return {key: to_state_dicts(item) for key, item in value.items()}
+    if type(value) in (dict, frozendict):
+        return type(value)((key, to_state_dicts(item)) for key, item in value.items())
     return type(value)(map(to_state_dicts, value)) if type(value) in (list, tuple) else value
 
 
@@ -88,6 +88,8 @@ def snapshot(extra: Mapping[str, Any]) -> Callable[[], None]:
 
 def for_new_worker(saved: Any, extra: Any, rank: int) -> Any:
     """Return a peer's `saved` state with the generators in `extra`, or else with reseeded ones."""
+    if isinstance(saved, frozendict):
+        return frozendict(for_new_worker(dict(saved), extra, rank))
     if isinstance(saved, dict):
         given = extra if isinstance(extra, Mapping) else {}
         result = copy(saved)

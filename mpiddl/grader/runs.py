@@ -24,6 +24,7 @@ from mpiddl.grader.diagnostics import (
 )
 from mpiddl.grader.traffic import Traffic, replaced
 from mpiddl.problems import Problem
+from mpiddl.system.lazy import variables_of
 
 MODULE_NAME = "checked_program"  # not __main__, so that a script's own main does not run
 _BUFFER_OWNERS: set[int | None] = set()  # in this run: communicators' handles, None for the process
@@ -55,6 +56,7 @@ class Program:
                 del sys.modules[file.stem]
 
         names = runpy.run_path(self.path, run_name=MODULE_NAME)
+        names |= variables_of(names, ["train"])
         sys.modules[MODULE_NAME] = ProgramModule(names)  # type: ignore[assignment]
         return names
 

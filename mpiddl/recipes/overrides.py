@@ -16,7 +16,7 @@ from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.compression.identity import Identity
 from mpiddl.compression.wrappers import AdaptiveWrapper, StagedWrapper
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import C, Registry, split_arguments
+from mpiddl.registry import Registry, split_arguments
 from mpiddl.system.signatures import signature
 from mpiddl.variant import Variant, default_optimizers, refuse_implied_local_adam
 
@@ -31,7 +31,7 @@ OVERRIDES = {"compressor": str, **ARCHITECTURE_OPTIONS, **QUANTIZER_OPTIONS}
 class RecipeRegistry(Registry[Recipe]):
     """A registry whose recipes also take the `OVERRIDES`."""
 
-    def register(self, name: str) -> Callable[[C], C]:
+    def register[C](self, name: str) -> Callable[[C], C]:
         """Return a decorator that registers a recipe under `name`."""
         register = super().register(name)
 

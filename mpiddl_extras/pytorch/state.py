@@ -59,6 +59,8 @@ def to_tensors(value: Any) -> Any:
 
 
 def _map(function: Any, value: Any) -> Any:
+    if isinstance(value, frozendict):
+        return frozendict(_map(function, dict(value)))
     if isinstance(value, dict):
         mapped = copy(value)  # keeps the type, such as the Counter of MultiStepLR
         for key, item in value.items():

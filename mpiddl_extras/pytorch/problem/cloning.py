@@ -18,6 +18,7 @@ import torch
 from torch import nn
 
 from mpiddl.errors import ConfigurationError
+from mpiddl.system.lazy import variables_of
 from mpiddl_extras.pytorch.internals import TENSOR_HOOKS, lazy_clone
 from mpiddl_extras.pytorch.problem.batches import leaves
 
@@ -116,7 +117,7 @@ def clone(module: Any, loss: Any, frozen: FrozenTensors | None = None) -> tuple[
             if isinstance(table, dict | list):
                 entries = table.items() if isinstance(table, dict) else enumerate(table)
                 for key, value in list(entries):
-                    if isinstance(value, FunctionType | partial):
+                    if isinstance(value, FunctionType | partial | frozendict):
                         table[key] = redirect(value)
     return copied["module"], redirect(loss)
 
@@ -157,6 +158,10 @@ class _Redirect:
         if type(value) in (list, tuple) and len(value) <= MAX_CONTAINER_SIZE:
             if changes := self._changed_items(dict(enumerate(value)), depth):
                 return type(value)(changes.get(index, one) for index, one in enumerate(value))
+        elif type(value) is frozendict:
+            table = dict(value)
+            if (changed := self(table, depth + 1)) is not table:
+                return frozendict(changed)
         elif isinstance(value, dict) and len(value) <= MAX_CONTAINER_SIZE:
             items = [*value.items()]
             if (redirected := self(items, depth + 2)) is not items:
@@ -179,7 +184,7 @@ class _Redirect:
 
         in_torch = scope.get("__name__", "").startswith("torch.")
         names = () if in_torch else _global_names(function.__code__, "LOAD_GLOBAL")
-        rebound = self._changed_items({n: scope[n] for n in names if n in scope}, depth)
+        rebound = self._changed_items(variables_of(scope, names), depth)
         if rebound and (stored := next(_global_names(function.__code__, "STORE_GLOBAL"), None)):
             raise ConfigurationError(
                 f"{function.__name__} reads the module through the global {next(iter(rebound))} "

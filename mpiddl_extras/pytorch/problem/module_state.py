@@ -99,6 +99,8 @@ def _encode(value: Any) -> list[Any]:
         return ["deque", value.maxlen, *map(_encode, value)]
     if isinstance(value, dict):
         return ["dict", *map(_encode, value.items())]
+    if type(value) is frozendict:
+        return ["frozendict", *map(_encode, value.items())]
 
     if isinstance(value, torch.Generator):
         return ["torch.Generator", _encode(value.get_state())]
@@ -135,6 +137,8 @@ def _decode(encoded: list[Any], old: Any = None) -> Any:
         return SEQUENCES[kind](map(_decode, parts))
     if kind == "deque":
         return deque(map(_decode, parts[1:]), parts[0])
+    if kind == "frozendict":
+        return frozendict(map(_decode, parts))
     if kind == "dict":
         table = copy(old) if isinstance(old, dict) else {}  # a defaultdict stays one
         table.clear()

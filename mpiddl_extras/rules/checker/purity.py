@@ -28,20 +28,21 @@ from types import (
 
 import numpy as np
 
+from mpiddl.system.lazy import variables_of
 from mpiddl_extras.rules.checker.errors import NoProofError
 from mpiddl_extras.rules.runtime.recording import Vector
 
 PURE_MODULES = "collections copy fractions functools itertools math numpy operator".split()
 # Without those that read the world, such as open, or tell a trace from a run, such as isinstance.
 PURE_BUILTINS = frozenset(
-    "abs all any bool dict divmod enumerate filter float getattr hasattr int len list map max min "
-    "pow print range reversed round setattr sorted str sum super tuple zip".split()
+    "abs all any bool dict divmod enumerate filter float frozendict getattr hasattr int len list "
+    "map max min pow print range reversed round setattr sorted str sum super tuple zip".split()
 )
 PLAIN_VALUES = (type(None), Number, str, bytes, range, np.generic)
 PYTHON_CLASS = 1 << 9  # the flag of a class that is not built in
 NUMPY_CALLABLES = (np.ufunc, type(np.sum))
-PURE_SUBMODULES = ("math.integer", "numpy.linalg")  # the first has math.isqrt since Python 3.15
-ANNOTATION_FUNCTIONS = ("__annotate__", "__annotate_func__")  # of a class, since Python 3.14
+PURE_SUBMODULES = ("math.integer", "numpy.linalg")  # the first has math.isqrt
+ANNOTATION_FUNCTIONS = ("__annotate__", "__annotate_func__")  # of a class
 # One for each kind of instruction that `_variables` looks for, with a part of its refusal.
 IMPURE_EXAMPLES = {
     "def rule(): return x.random": "random numbers",
@@ -62,7 +63,7 @@ def constants_of(function: object) -> list[object]:
     if not _refuses_impure_examples():
         raise NoProofError(
             f"mpiddl cannot inspect functions on Python {sys.version.split()[0]}; upgrade mpiddl, "
-            "or use Python 3.11 to 3.15"
+            "or use Python 3.15"
         )
     return _constants_of(function)
 
@@ -111,7 +112,7 @@ def _contents(value: object) -> list[object]:
         return [vars(value)]
     if isinstance(value, tuple | list | set | frozenset | deque):
         return list(value)
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return [*value, *value.values()]
 
     # Functions, and what wraps them.
@@ -157,7 +158,7 @@ def _is_python_class(cls: type) -> bool:
 
 def _is_pure_library(value: object) -> bool:
     is_function = isinstance(value, (FunctionType, BuiltinFunctionType, type, *NUMPY_CALLABLES))
-    module = getattr(value, "__module__", "numpy") or ""  # older ufuncs name none
+    module = getattr(value, "__module__", "") or ""
     return is_function and module.lstrip("_") in (*PURE_MODULES, *PURE_SUBMODULES)
 
 
@@ -178,8 +179,8 @@ def _variables(function: FunctionType) -> Iterator[object]:
         if instruction.opname == "LOAD_DEREF" and name in cells:
             yield _attribute_of_module(cells[name].cell_contents, instructions[position:])
         if instruction.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
-            if name in function.__globals__:
-                yield _attribute_of_module(function.__globals__[name], instructions[position:])
+            if found := variables_of(function.__globals__, [name]):
+                yield _attribute_of_module(found[name], instructions[position:])
             elif hasattr(builtins, name) and name not in PURE_BUILTINS and "Error" not in name:
                 raise _impure(name)
 
@@ -204,8 +205,7 @@ def _require_allowed(instruction: dis.Instruction) -> None:
 def _attribute_of_module(value: object, following: list[dis.Instruction]) -> object:
     """Return what `helpers.step` means; of a module, only attributes in use are inspected."""
     for instruction in following:
-        is_attribute = instruction.opname in ("LOAD_ATTR", "LOAD_METHOD")
-        if not is_attribute or not isinstance(value, ModuleType):
+        if instruction.opname != "LOAD_ATTR" or not isinstance(value, ModuleType):
             break
         value = getattr(value, instruction.argval, None)
     return value

@@ -17,6 +17,7 @@ from mpiddl.compression.channels import parse_channel
 from mpiddl.errors import ConfigurationError
 from mpiddl.rules import survey
 from mpiddl.system.inputs.errors import escaped, file_error
+from mpiddl.system.lazy import variables_of
 from mpiddl.system.signatures import signature
 from mpiddl_extras.rules.runs.setting import STEPS, Setting
 from mpiddl_extras.rules.runtime.execution import LANGUAGE, SIGNATURE, UserRule, run_directly
@@ -92,7 +93,8 @@ def rules_of(
 
     If the command `has_baselines`, the file may only register components, such as their problem.
     """
-    functions = {name: value for name, value in vars(module).items() if _is_own(value, module)}
+    variables = variables_of(vars(module))
+    functions = {name: value for name, value in variables.items() if _is_own(value, module)}
     helpers = _helper_names(module, functions)
     components = _registered_components()
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from mpiddl_extras.rules.runtime.users_code import is_library
 
-CONTAINERS = dict, list, tuple, set, frozenset, deque, SimpleNamespace, MethodType
+CONTAINERS = dict, frozendict, list, tuple, set, frozenset, deque, SimpleNamespace, MethodType
 ITERATOR_MODULES = "itertools", "builtins"  # the second has map, zip and enumerate
 
 # By id: each iterator that is replayed, with all that it has yielded. A later analysis needs that
@@ -19,7 +19,7 @@ _histories: dict[int, tuple[Iterator[object], list[object]]] = {}
 
 
 class _Replay:
-    """Stands for a copy of an iterator of `itertools`, which Python 3.14 and later do not make."""
+    """Stands for a copy of an iterator of `itertools`, which Python cannot copy."""
 
     def __init__(self, iterator: Iterator[object]) -> None:
         _histories.setdefault(id(iterator), (iterator, []))

@@ -22,7 +22,7 @@ from mpiddl_extras.rules.runtime.copying import copy_of
 from mpiddl_extras.rules.runtime.private_arrays import may_be_written
 from mpiddl_extras.rules.runtime.self_test import require_supported_python
 from mpiddl_extras.rules.runtime.state import Restart, StateUsage
-from mpiddl_extras.rules.runtime.users_code import global_names, is_library
+from mpiddl_extras.rules.runtime.users_code import globals_of, is_library, members_of
 
 RuleFunction = Callable[..., object]
 CODE = FunctionType, type, ModuleType
@@ -133,10 +133,9 @@ class IsolatedFunction:
         for cell, source in zip(cells, closure, strict=True):
             with suppress(ValueError):  # an empty cell
                 cell.cell_contents = self._copy(source.cell_contents)
-        for name in module.keys() & global_names(original.__code__):
-            value = module[name]
-            if not isinstance(value, FunctionType) or value.__globals__ is module:
-                namespace[name] = self._copy(value)
+        for name, value in globals_of(original).items():
+            is_foreign = isinstance(value, FunctionType) and value.__globals__ is not module
+            namespace[name] = value if is_foreign else self._copy(value)
         return function
 
     def snapshot(self) -> list[bytes]:
@@ -164,7 +163,7 @@ def suspended() -> Iterator[None]:
 
 def _variables(function: FunctionType) -> list[object]:
     """Return the globals, closure, defaults and attributes of a function."""
-    values = [*map(function.__globals__.get, global_names(function.__code__))]
+    values = [*globals_of(function).values()]
     values += [function.__defaults__, function.__kwdefaults__, vars(function)]
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # an empty cell
@@ -188,8 +187,10 @@ def _reachable(roots: Iterable[object]) -> list[object]:
         found[id(value)] = value
         if not isinstance(value, CODE):
             pending += gc.get_referents(value)
+        elif isinstance(value, FunctionType):
+            pending += _variables(value) if is_users(value) else ()
         elif is_users(value):
-            pending += _variables(value) if type(value) is FunctionType else vars(value).values()
+            pending += members_of(value).values()
     return [*found.values()]
 
 

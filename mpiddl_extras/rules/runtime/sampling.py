@@ -18,7 +18,7 @@ import numpy as np
 from mpiddl.arrays import Array
 from mpiddl_extras.rules.runtime import isolation
 from mpiddl_extras.rules.runtime.state import State
-from mpiddl_extras.rules.runtime.users_code import global_names
+from mpiddl_extras.rules.runtime.users_code import globals_of, members_of
 
 Train = Callable[[], Array]  # returns a vector, or several
 Parts = dict[Any, object]  # what an object holds, by name, key or index
@@ -112,7 +112,7 @@ class SampledCall:
             is_own = value.__module__ == getattr(self._train, "__module__", None)
             return _variables(value, with_globals=is_own or isolation.is_users(value))
         if isinstance(value, isolation.CODE):
-            names = vars(value) if isolation.is_users(value) else {}
+            names = members_of(value) if isolation.is_users(value) else {}
             return {name: part for name, part in names.items() if not name.startswith("__")}
         return _parts_of_object(value)
 
@@ -128,9 +128,7 @@ def _variables(function: FunctionType, with_globals: bool) -> Parts:
     for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
         with suppress(ValueError):  # not assigned yet
             variables[name] = cell.cell_contents
-    for name in global_names(code) if with_globals else ():
-        variables[name] = function.__globals__.get(name)
-    return variables
+    return variables | globals_of(function) if with_globals else variables
 
 
 def _parts_of_object(value: object) -> Parts:
@@ -144,7 +142,7 @@ def _parts_of_object(value: object) -> Parts:
     parts: Parts = {}
     if isinstance(value, SimpleNamespace) or isolation.is_users(type(value)):
         parts = {"its class": type(value), **isolation.attributes_of(value)}
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return parts | dict(value)
     if isinstance(value, list | tuple | set | deque):
         return parts | dict(enumerate(value))

@@ -58,5 +58,5 @@ def require_supported_python() -> None:
     if not _reads_bytecode_rightly():
         raise RuntimeError(
             f"mpiddl cannot read rules on Python {sys.version.split()[0]}; upgrade mpiddl, or use "
-            "Python 3.11 to 3.15"
+            "Python 3.15"
         )

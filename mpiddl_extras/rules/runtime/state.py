@@ -18,7 +18,6 @@ from mpiddl_extras.rules.runtime.private_arrays import PrivateArrays
 from mpiddl_extras.rules.runtime.users_code import (
     is_compared_with_none,
     is_raised_by_user,
-    running_offset,
     watching_none_tests,
 )
 
@@ -128,7 +127,7 @@ class State:
         usage = self._usage
         frame = sys._getframe(1)
         code = frame.f_code
-        offset = running_offset(frame)
+        offset = frame.f_lasti
         place = code.co_filename, code.co_firstlineno, offset
 
         is_none = place in usage.none_places and place not in usage.back_to_zero

@@ -34,7 +34,6 @@ from mpiddl_extras.rules.runtime.self_test import require_supported_python
 from mpiddl_extras.rules.runtime.users_code import (
     has_none_tests,
     is_compared_with_none,
-    running_offset,
     watching_none_tests,
 )
 from mpiddl_extras.rules.runtime.worker import Call, Workload
@@ -79,7 +78,7 @@ class LiveState(ArrayState):
         if name.startswith("__") or name in ("_usage", "_zeros"):  # as `copy` asks
             raise AttributeError(name)
         frame = sys._getframe(1)
-        if is_compared_with_none(frame.f_code, running_offset(frame)):
+        if is_compared_with_none(frame.f_code, frame.f_lasti):
             return None
         if _may_be_a_test(frame):
             raise UnassignedError(

@@ -8,20 +8,19 @@ import dis
 import linecache
 import re
 import sys
-from bisect import bisect_left
 from collections.abc import Callable, Collection
 from functools import lru_cache
-from operator import attrgetter
 from traceback import walk_tb
-from types import CodeType, FrameType
+from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
+
+from mpiddl.system.lazy import variables_of
 
 # Besides installed packages.
 LIBRARIES = sys.stdlib_module_names | {"bench", "mpiddl", "mpiddl_extras", "theory"}
-PREFIXES = "EXTENDED_ARG", "PRECALL"  # of the instruction that follows
 CACHED_FUNCTIONS = 1024
 VARIABLE_ACCESSES = "_FAST", "_DEREF", "_GLOBAL"
-CONSTANT_LOADS = "LOAD_CONST", "LOAD_COMMON_CONSTANT"  # the second loads None since Python 3.15
+CONSTANT_LOADS = "LOAD_CONST", "LOAD_COMMON_CONSTANT"  # the second loads None
 
 
 def is_library(module: object) -> bool:
@@ -42,7 +41,7 @@ def is_raised_by_user(error: BaseException) -> bool:
 
 @lru_cache(maxsize=CACHED_FUNCTIONS)
 def _instructions(code: CodeType) -> list[dis.Instruction]:
-    return [step for step in dis.get_instructions(code) if step.opname not in PREFIXES]
+    return [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
 
 
 @lru_cache(maxsize=CACHED_FUNCTIONS)
@@ -53,6 +52,16 @@ def global_names(code: CodeType) -> tuple[str, ...]:
         if isinstance(constant, CodeType):
             names.update(global_names(constant))
     return tuple(sorted(names))
+
+
+def globals_of(function: FunctionType) -> dict[str, Any]:
+    """Return the global variables that `function` uses, as far as they exist."""
+    return variables_of(function.__globals__, global_names(function.__code__))
+
+
+def members_of(owner: type | ModuleType) -> dict[str, Any]:
+    """Return the variables of a class or a module."""
+    return variables_of(vars(owner)) if isinstance(owner, ModuleType) else dict(vars(owner))
 
 
 @lru_cache(maxsize=CACHED_FUNCTIONS)
@@ -71,12 +80,6 @@ def has_none_tests(code: CodeType) -> bool:
     """Return whether `code` or a function inside it compares anything with None."""
     inner = (constant for constant in code.co_consts if isinstance(constant, CodeType))
     return bool(_tests(code)) or any(map(has_none_tests, inner))
-
-
-def running_offset(frame: FrameType) -> int:
-    """Return the offset of the running instruction. Once a call is optimized, its prefix runs."""
-    steps = _instructions(frame.f_code)
-    return steps[bisect_left(steps, frame.f_lasti, key=attrgetter("offset"))].offset
 
 
 def is_compared_with_none(code: CodeType, offset: int) -> bool:
@@ -110,7 +113,6 @@ def watching_none_tests[T](
         return on_instruction
 
     def traced_action() -> T:
-        sys._getframe().f_trace_opcodes = True  # Python 3.12 decides in `settrace` to report them
         sys.settrace(on_call)
         return action()
 

@@ -22,8 +22,7 @@ for an unassigned name also work:
     hasattr             Also a default of `getattr`, and `except AttributeError`. But it is zero if
                         the rule fails with the default, or under a broad `except`.
 
-Rules behave the same on Python 3.11 to 3.15. If these tests cannot be found under a later Python,
-every rule is refused.
+If these tests cannot be found under a later Python, every rule is refused.
 
 **Graphs** are written as after `gossip:`, such as "exponential,gamma=0.3", or as an n x n matrix
 whose row i has the weights of worker i. A time-varying graph advances with the round. The default

@@ -22,6 +22,7 @@ from bench.predictions.tables import build_problem, default_specs
 from bench.run.command import with_folder
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.inputs.errors import file_error
+from mpiddl.system.lazy import variables_of
 from mpiddl_extras.rules.commands.rule.options import RuleOptions
 from mpiddl_extras.rules.runs import comparison
 from mpiddl_extras.rules.runs.candidates import (
@@ -319,7 +320,7 @@ def _load(comm: MPICommunicator, options: RuleOptions) -> _Job:
             "torch.manual_seed(0)"
         )
 
-    functions = {named.name: named.function} if named else vars(module)
+    functions = {named.name: named.function} if named else variables_of(vars(module))
 
     def find_rules() -> tuple[Graphs, dict[str, StateUsage]]:
         graphs = Graphs(options.graph)

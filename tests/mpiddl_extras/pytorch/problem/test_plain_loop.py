@@ -5,12 +5,13 @@
 import io
 import json
 import random
+import sys
 import threading
 from collections import Counter, deque
 from contextlib import nullcontext
 from functools import partial
 from itertools import count, islice
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 
 import numpy as np
 import pytest
@@ -43,6 +44,7 @@ SAMPLES = data.TensorDataset(INPUTS, LABELS)
 LOADER = data.DataLoader(SAMPLES, 6)
 BSP = "bsp / allreduce / identity / layerwise / sgd:0.1"
 STEPS = 4
+LAZILY_IMPORTED = sys.modules["lazily_imported"] = ModuleType("lazily_imported")
 NET = None  # a module that reads itself as a global variable
 
 
@@ -86,12 +88,6 @@ def checkpointed(reentrant):
         return a
 
     return net(Layer(forward, block=nn.Sequential(linear(), nn.Dropout(), nn.Tanh())))
-
-
-def torchscript(name):
-    if not hasattr(torch.jit, name):
-        pytest.skip(f"this PyTorch has no torch.jit.{name}")
-    return getattr(torch.jit, name)
 
 
 def stateful():
@@ -139,6 +135,20 @@ def penalized():
 def penalized_by_global():
     module = net()
     return module, eval("lambda z, y: CE(z, y) + m[0].weight.norm()", {"m": module, "CE": CE})
+
+
+def penalized_by_frozendict():
+    module = net()
+    parts = frozendict(first=module[0])
+    module.settings = frozendict(factor=0.5)
+    return module, lambda z, y: CE(z, y) + module.settings["factor"] * parts["first"].weight.norm()
+
+
+def penalized_by_lazy_import():
+    module = LAZILY_IMPORTED.m = net()
+    scope = {"CE": CE}
+    exec(f"lazy from {LAZILY_IMPORTED.__name__} import m", scope)
+    return module, eval("lambda z, y: CE(z, y) + m[0].weight.norm()", scope)
 
 
 def penalized_by_object():
@@ -196,8 +206,6 @@ CASES = {
     "weight norm hook": lambda: net(nn.utils.weight_norm(linear())),
     "orthogonal": lambda: net(parametrizations.orthogonal(linear())),
     "pruned": lambda: net(prune.l1_unstructured(linear(), "weight", 0.5)),
-    "scripted": lambda: torchscript("script")(net(nn.BatchNorm1d(8), nn.Dropout())),
-    "traced": lambda: torchscript("trace")(net(), INPUTS),
     "fx": lambda: torch.fx.symbolic_trace(net(nn.BatchNorm1d(8))),
     "compiled": lambda: torch.compile(net(nn.BatchNorm1d(8)), backend="eager"),
     "tied": lambda: changed(lambda m: setattr(m[1], "weight", m[0].weight)),
@@ -243,6 +251,8 @@ CASES = {
     ),
     "penalty by closure": penalized,
     "penalty by global": penalized_by_global,
+    "penalty by frozendict": penalized_by_frozendict,
+    "penalty by lazy import": penalized_by_lazy_import,
     "penalty by object": penalized_by_object,
     "activation penalty": activation_penalty,
     "auxiliary loss": auxiliary_loss,

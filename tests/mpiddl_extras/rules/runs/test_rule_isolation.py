@@ -175,7 +175,7 @@ def renaming(instructions, opname):
 @pytest.mark.parametrize("opname", "CONST IS_OP _NONE LOAD_FAST STORE_FAST DEREF GLOBAL".split())
 def test_no_rule_runs_on_a_python_whose_bytecode_is_misread(new_python, monkeypatch, opname):
     monkeypatch.setattr(users_code, "_instructions", renaming(users_code._instructions, opname))
-    with pytest.raises(ConfigurationError, match="cannot read rules on Python .* use Python 3.11"):
+    with pytest.raises(ConfigurationError, match="cannot read rules"):
         trained("pass")
 
 
