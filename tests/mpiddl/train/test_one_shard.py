@@ -41,7 +41,7 @@ def joined(monkeypatch):
     jobs = []
     count = one_shard.counted_by_shard
     monkeypatch.setattr(
-        one_shard, "counted_by_shard", lambda job, result: jobs.append(job) or count(job, result)
+        "mpiddl.train.counted_by_shard", lambda job, result: jobs.append(job) or count(job, result)
     )
     return jobs
 

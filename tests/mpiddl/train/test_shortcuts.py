@@ -55,7 +55,7 @@ def outcome(job, network=None, **options):
 
 def with_shortcuts_set(allowed, program):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(shortcuts, "may_take_shortcuts", lambda job, network: allowed)
+        patch.setattr("mpiddl.train.may_take_shortcuts", lambda job, network: allowed)
         return program()
 
 

@@ -87,6 +87,11 @@ def table_line(texts: Sequence[object]) -> str:
     )
 
 
+def header_line() -> str:
+    """Return the first line of the table."""
+    return table_line(HEADERS)
+
+
 def row_lines(row: Sequence[Cell]) -> list[str]:
     """Return the line of `row`, and one for each of the survey's networks that has it too."""
     first = row[0]

@@ -41,11 +41,10 @@ from mpiddl_extras.measuring.links.scaling.resources import by_host, is_used, me
 lazy from bench.report.pictures import can_draw, plot_style
 lazy from mpiddl_extras.measuring.links.scaling.answer import answer
 lazy from mpiddl_extras.measuring.links.scaling.cells import (
-    HEADERS,
     Cell,
+    header_line,
     make_row,
     row_lines,
-    table_line,
 )
 lazy from mpiddl_extras.measuring.links.scaling.figure import speedup_figure
 
@@ -142,7 +141,7 @@ class Output:
                 f"{1e3 * median(self.alone.steps):.0f} ms, of which it computes for "
                 f"{1e3 * computation:.0f}."
             )
-            self._print("", title, table_line(HEADERS))
+            self._print("", title, header_line())
 
         row = make_row(self.plan, model, workers, runs, self.alone)
         self.cells += row

@@ -301,7 +301,8 @@ def test_a_failure_after_a_collective_within_a_round_names_a_remedy(step_count, 
         dist.all_reduce(torch.ones(1))
         raise AssertionError("the replicas are not equal")
 
-    monkeypatch.setattr(guard, "guard", lambda *_, **__: nullcontext())  # it would end the job
+    # The guard would end the job.
+    monkeypatch.setattr("mpiddl_extras.launch.command.guard", lambda *_, **__: nullcontext())
     with pytest.raises(AssertionError) as caught:
         run(script, SPARSE)
     notes = "".join(getattr(caught.value, "__notes__", ()))

@@ -25,7 +25,7 @@ def path(comm, tmp_path, monkeypatch):
     if comm.size > 3:
         pytest.skip("three ranks cover this test")
     monkeypatch.setattr("bench.schedules.methods.workload", lambda _: TINY)
-    monkeypatch.setattr("bench.report.pictures.can_draw", lambda: False)
+    monkeypatch.setattr(command, "can_draw", lambda: False)
     monkeypatch.setattr(resources, "measure_machine", lambda _: FAST)
     monkeypatch.setattr(resources, "SPIN_SECONDS", 0.02)
     return tmp_path / "scaling.json"
