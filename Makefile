@@ -51,7 +51,10 @@ HOSTS ?= 4
 BANDWIDTH ?= 100mbit
 
 # The baseline of peers. On Linux it includes several GB of CUDA; docs/pytorch.md has the CPU build.
-TORCH ?= torch==2.13.0
+TORCH ?= $(shell grep -o 'torch==.*' setup.cfg)
+
+# It succeeds if the interpreter before it is new enough.
+IS_SUPPORTED := -c 'import sys; sys.exit(sys.version_info < (3, 15))'
 
 # What docs installs. It relies on the hooks of MkDocs 1.
 MKDOCS := 'mkdocs==1.6.*' latex2mathml pymdown-extensions
@@ -72,7 +75,7 @@ help:  ## this list
 	@echo "  ARGS='--quick'      options for bench, verify-theory, mutants, cells, compressors, speed, pytest; the command of cluster"
 	@echo "  HOSTS=4 BANDWIDTH=100mbit  size and link speed of the emulated cluster, with NP=2 ranks on each host"
 	@echo "  MPI=openmpi|system  an MPI other than the embedded MPICH; see the top of the Makefile"
-	@echo "  PYTHON=python3.12   the interpreter for the environment, 3.11 or newer"
+	@echo "  PYTHON=python3.15   the interpreter for the environment, 3.15 or newer"
 	@echo "  VENV=.venv          the environment's folder"
 
 bench: $(READY)  ## train under MPI and check the loss curves against theory
@@ -119,8 +122,7 @@ test: $(READY)  ## the quick tests: serial, simulated, under MPI
 test-slow: $(READY)  ## the tests that make test leaves out, with samples of their sweeps
 	$(PYTEST) -m slow $(ARGS)
 
-test-full: check  ## check, then every case of every test: several times as long
-	@python -m pip install -qq --disable-pip-version-check PEPit
+test-full: check $(VENV)/.pepit  ## check, then every case of every test: several times as long
 	MPIDDL_TEST_FULL=1 $(PYTEST) $(ARGS)
 
 test-mpi: $(READY)  ## the tests under MPI alone, at n = 1, 2, 3, 5, 8; all cases with MPIDDL_TEST_FULL=1
@@ -157,22 +159,38 @@ clean:  ## remove results, caches and builds; rm -r .venv* removes the environme
 	rm -rf out build dist *.egg-info theory-report.json .*_cache .hypothesis
 	find . -name '.venv*' -prune -o -name __pycache__ -exec rm -rf {} +
 
+# PEPit's cvxpy asks for OSQP, which has no wheel for Python 3.15. The tests solve with Clarabel, so
+# they need only what cvxpy imports. Building qdldl takes a C++ compiler.
+$(VENV)/.pepit: $(READY)
+	@$(VENV)/bin/python -m pip install -qq --disable-pip-version-check --no-deps \
+	    'PEPit>=0.5.1' 'cvxpy==1.10.*' 'sparsediffpy==0.10.*' qdldl
+	@$(VENV)/bin/python -W ignore -c 'import cvxpy, PEPit'  # else their tests would be skipped
+	@touch $@
+
 # A changed setup.cfg updates the existing environment. Delete the folder to rebuild it.
 $(READY): setup.cfg pyproject.toml
+	@if $(VENV)/bin/python -c '' 2>/dev/null && ! $(VENV)/bin/python $(IS_SUPPORTED); then \
+	    echo "$(VENV) has $$($(VENV)/bin/python --version), but mpiddl needs 3.15 or newer." \
+	         "Delete the folder $(VENV), and run make again." >&2; exit 1; \
+	fi
 	@if ! $(VENV)/bin/python -m pip --version >/dev/null 2>&1; then \
-	    for python in $(or $(PYTHON),python3.11 python3 python3.12 python3.13 python3.14 python3.15); do \
-	        $$python -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && break; \
+	    for python in $(or $(PYTHON),python3.15 python3 python); do \
+	        $$python $(IS_SUPPORTED) 2>/dev/null && break; \
 	        python=; \
 	    done; \
 	    if [ -z "$$python" ]; then \
-	        echo "no Python 3.11 or newer was found. Debian, Ubuntu: apt install python3.11-venv;" \
-	             "elsewhere: make PYTHON=/path/to/python3" >&2; exit 1; \
+	        printf '%s\n' "$(if $(PYTHON),$(PYTHON) is not Python 3.15 or newer,no Python 3.15 or newer was found). Debian has none; get it in one of these ways:" \
+	            "  uv python install 3.15" \
+	            "  pyenv install 3.15 && pyenv shell 3.15" \
+	            "  conda create -n py315 -c conda-forge python=3.15 && conda activate py315" \
+	            "  https://www.python.org/downloads/" \
+	            "If it is not on the PATH: make PYTHON=/path/to/python3.15" >&2; exit 1; \
 	    fi; \
 	    echo "making $(VENV) with $$($$python --version): once, a minute or two, 600 MB"; \
 	    if ! $$python -m venv $(VENV) >/dev/null; then \
 	        rm -rf $(VENV); \
-	        echo "$$python cannot make an environment. Debian, Ubuntu: apt install" \
-	             "$$($$python -c 'import sys; print("python%d.%d-venv" % sys.version_info[:2])')" >&2; exit 1; \
+	        echo "$$python cannot make an environment. Install its module venv, which may be a" \
+	             "package of its own, such as python3.15-venv." >&2; exit 1; \
 	    fi; \
 	fi
 	@$(VENV)/bin/python -m pip install -qq --disable-pip-version-check \

@@ -1,4 +1,4 @@
-"""The phases `pytorch` and `wall` of .ci/run, with stand-ins for what installs or tests."""
+"""The Makefile's choice of Python, and two phases of .ci/run, with stand-ins for what they call."""
 
 import os
 import shutil
@@ -18,7 +18,13 @@ case "$*" in
 *pytest*) echo '1 passed in 0.1s' ;;
 esac
 """
-PROGRAMS = "make", "python", "python3.11", "mpirun", "apt-get"
+PROGRAMS = "make", "python", "mpirun", "apt-get"
+OLD_PYTHON = """#!/bin/sh
+case "$*" in
+--version) echo 'Python 3.11.7' ;;
+*version_info*) exit 1 ;;
+esac
+"""
 
 pytestmark = [
     pytest.mark.slow,
@@ -38,7 +44,6 @@ def run_phase(root, installed, versions):
 
     variables = {
         "PATH": f"{root / 'bin'}{os.pathsep}{os.environ['PATH']}",
-        "PYTHON": "python",
         "CALLS": str(root / "calls"),
         "INSTALLED": installed,
     }
@@ -48,15 +53,15 @@ def run_phase(root, installed, versions):
 
 
 @pytest.mark.parametrize("installed", ["2.16.0", "2.16.1", "2.17.0", "2.100.0", "3.0.0"])
-def test_the_newest_tested_pytorch_or_a_later_one_is_tested(installed, tmp_path):
-    done, calls = run_phase(tmp_path, installed, 'NEWEST_TESTED = "2.16"\n')
+def test_the_tested_pytorch_or_a_later_one_is_tested(installed, tmp_path):
+    done, calls = run_phase(tmp_path, installed, 'TESTED = "2.16"\n')
     assert done.returncode == 0, done.stdout
     assert "pytest" in calls
 
 
 @pytest.mark.parametrize("installed", ["2.15.9", "2.9.1", "1.20.0"])
 def test_an_older_pytorch_fails_before_any_test(installed, tmp_path):
-    done, calls = run_phase(tmp_path, installed, 'NEWEST_TESTED = "2.16"\n')
+    done, calls = run_phase(tmp_path, installed, 'TESTED = "2.16"\n')
     assert done.returncode != 0
     assert installed in done.stdout
     assert "2.16" in done.stdout
@@ -74,6 +79,34 @@ def test_the_phase_fails_if_it_cannot_read_the_version(tmp_path):
     done, calls = run_phase(tmp_path, "2.16.0", 'RENAMED = "2.16"\n')
     assert done.returncode != 0
     assert "pytest" not in calls
+
+
+def make_environment(root, *options):
+    """Run make in a mock project whose `python` is too old, and return its process."""
+    shutil.copy(ROOT / "Makefile", root)
+    for file in "setup.cfg", "pyproject.toml":
+        (root / file).touch()
+    (root / "old/bin").mkdir(parents=True)
+    (root / "old/bin/python").write_text(OLD_PYTHON)
+    (root / "old/bin/python").chmod(0o755)
+    variables = {"PATH": os.environ["PATH"]}
+    command = ["make", "-C", root, *options]
+    return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=HANG)
+
+
+def test_make_says_how_to_get_python(tmp_path):
+    done = make_environment(tmp_path, "PYTHON=old/bin/python", ".venv/.ready")
+    assert done.returncode != 0
+    assert "uv python install 3.15" in done.stderr
+    assert not (tmp_path / ".venv").exists()
+
+
+def test_make_refuses_an_environment_with_an_older_python(tmp_path):
+    done = make_environment(tmp_path, "VENV=old", "old/.ready")
+    assert done.returncode != 0
+    assert "old has Python 3.11.7" in done.stderr
+    assert "Delete the folder old" in done.stderr
+    assert (tmp_path / "old/bin/python").exists()
 
 
 def run_wall(root, core="", **variables):

@@ -18,8 +18,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
-      - uses: mamba-org/setup-micromamba@v2
+          python-version: "3.15"
       - run: bash .ci/run release
 
   every-case:
@@ -31,7 +30,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       # This phase installs PyTorch, without which many tests are skipped.
       - run: bash .ci/run types
       - run: make test-full VENV=.venv-ci
@@ -45,5 +44,5 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - run: bash .ci/run pytorch

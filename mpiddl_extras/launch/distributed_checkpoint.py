@@ -5,14 +5,12 @@ groups, and its `save` writes only one rank's value of each key. So every worker
 to the first group, with its optimizer's state, and one entry serves workers that join later.
 """
 
-import warnings
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future
 from dataclasses import replace
 from functools import wraps
 from typing import Any
 
-import torch
 from torch import nn
 from torch.distributed import checkpoint
 from torch.distributed.checkpoint import default_planner, state_dict_saver
@@ -63,13 +61,6 @@ def install(hooks: Mapping[Optimizer, StateDictHooks]) -> None:
         def get(
             model: nn.Module, optimizers: Optimizer | Iterable[Optimizer], **options: Any
         ) -> Any:
-            if torch.__version__ < "2.4":  # it stores the groups whole, as rank 0 has them
-                warnings.warn(
-                    "torch.distributed.checkpoint loses the variant's steps and residuals before "
-                    "PyTorch 2.4: upgrade it, or save each worker's state dicts with torch.save",
-                    stacklevel=2,
-                )
-
             optimizers = [optimizers] if isinstance(optimizers, Optimizer) else list(optimizers)
             result = original(model, optimizers, **options)
             state_dict = result[1] if isinstance(result, tuple) else result

@@ -35,7 +35,8 @@ def require(owner: Any, *paths: str) -> None:
 
 require(torch._C, "_current_autograd_node", "_functions.AccumulateGrad", "_is_any_autocast_enabled")
 require(torch, "autograd.Variable._execution_engine.queue_callback")
-require(torch, "nn.modules.batchnorm._BatchNorm", "_C._autograd.SavedTensor", "_C._InferenceMode")
+require(torch, "nn.modules.batchnorm._BatchNorm", "_C._InferenceMode")
+require(torch, "_lazy_clone", "_C._is_cow_tensor", "_C._autograd.SavedTensor.data")
 require(torch.Tensor, "_version", "_indices", "_values", *TENSOR_HOOKS)
 require(torch.nn.Module(), "_buffers", "_parameters", "_forward_pre_hooks", "_backward_pre_hooks")
 require(torch.nn.Module(), "_load_state_dict_pre_hooks")
@@ -45,9 +46,8 @@ AccumulateGrad = torch._C._functions.AccumulateGrad  # the autograd node of a le
 InferenceMode = torch._C._InferenceMode  # as `torch.inference_mode`, at a fraction of its cost
 autocast_enabled = torch._C._is_any_autocast_enabled
 tensor_version = attrgetter("_version")  # in-place operations increase it
-# A copy that shares memory until it is written or its address read; a plain copy will also do.
-lazy_clone = getattr(torch, "_lazy_clone", torch.clone)
-is_lazy_clone = getattr(torch._C, "_is_cow_tensor", lambda tensor: False)
+lazy_clone = torch._lazy_clone  # a copy that shares memory until it is written or its address read
+is_lazy_clone = torch._C._is_cow_tensor
 own_buffers = attrgetter("_buffers")  # of a module: the mutable dict, without its submodules'
 own_parameters = attrgetter("_parameters")
 forward_pre_hooks = attrgetter("_forward_pre_hooks")
@@ -171,20 +171,9 @@ def after_backward(function: Callable[[], None]) -> None:
     torch.autograd.Variable._execution_engine.queue_callback(on_pass_end)
 
 
-@cache
-def exposes_saved_tensors() -> bool:
-    """Return whether the `saved_tensor_attrs` have `data`; in older PyTorch they do not."""
-    return hasattr(torch._C._autograd.SavedTensor, "data")
-
-
 # The process group. Some builds of PyTorch lack torch.distributed, so it is looked up on use.
 
 GROUP_METHODS = ("_start_coalescing",)  # they need a backend written in C++
-FORMER_GROUP_METHODS = {  # what earlier releases of PyTorch call
-    "_allgather_base": "all_gather_single",
-    "_reduce_scatter_base": "reduce_scatter_single",
-    "alltoall_base": "all_to_all_single",
-}
 
 
 class NoBackend(ConfigurationError, RuntimeError):
@@ -226,27 +215,13 @@ def collective_calls(size: int) -> int:
 
 
 def register_backend(name: str, create: Callable[..., Any]) -> None:
-    """Register the backend `name`, in place of an earlier one, which old versions refuse to do."""
-    backends = torch.distributed.Backend
-    if backends._plugins.pop(name.upper(), None):
-        delattr(backends, name.upper())
-    backends.register_backend(name, create, extended_api=True, devices=["cpu", "cuda"])
+    """Register the backend `name`, in place of an earlier one."""
+    dist = torch.distributed
+    dist.Backend.register_backend(name, create, extended_api=True, devices=["cpu", "cuda"])
 
     # The flight recorder cannot attach to a group that is written in Python. It skips these.
-    c10d = torch.distributed.distributed_c10d
-    if hasattr(c10d, "_FR_SELF_RECORDING_BACKENDS"):
-        c10d._FR_SELF_RECORDING_BACKENDS.add(name)
-
-
-@cache
-def shut_down_on_destroy() -> None:
-    """Make `destroy_process_group` call our groups' `shutdown`; up to 2.6 it does not."""
-    c10d = torch.distributed.distributed_c10d
-    if original := getattr(c10d, "_shutdown_backend", None):
-        c10d._abort_in_destroy_pg = lambda: True  # 2.3 shuts groups down only on request
-        c10d._shutdown_backend = lambda group: (
-            group.shutdown() if group.name() == "mpiddl" else original(group)
-        )
+    require(dist, "distributed_c10d._FR_SELF_RECORDING_BACKENDS")
+    dist.distributed_c10d._FR_SELF_RECORDING_BACKENDS.add(name)
 
 
 def work_class() -> Any:

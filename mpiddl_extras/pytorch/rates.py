@@ -4,9 +4,7 @@
 the optimizer was constructed with another rate, the saved rates are scaled by the same factor.
 """
 
-import sys
 from collections.abc import Sequence
-from traceback import walk_stack
 from typing import Any, SupportsFloat
 
 from torch.optim import Adam, AdamW, Optimizer
@@ -67,10 +65,7 @@ def only_creates_state(optimizer: Optimizer) -> bool:
 
     That step makes an optimizer allocate its state, and is no part of training.
     """
-    groups = optimizer.param_groups
-    callers = (frame.f_code.co_name for frame, _ in walk_stack(sys._getframe()))
-    # PyTorch 2.3 keeps the rates
-    if not (all(group.get("lr") == 0 for group in groups) or "_init_optim_state" in callers):
+    if not all(group.get("lr") == 0 for group in optimizer.param_groups):
         return False
     gradients = [
         parameter.grad for parameter in parameters_of(optimizer) if parameter.requires_grad

@@ -1,4 +1,4 @@
-"""The tested versions of PyTorch. A newer one is tried, and a failed set-up then names them."""
+"""The tested version of PyTorch. Another one is tried, and a failed set-up then names this one."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -8,29 +8,20 @@ import torch
 
 from mpiddl.errors import MpiddlError
 
-# The extra `torch` of setup.cfg admits exactly this range.
-OLDEST_TESTED = "2.3"
-NEWEST_TESTED = "2.16"
+TESTED = "2.16"  # the extra `torch` of setup.cfg admits exactly this minor release
 VERSION_REMEDY = (
-    f"mpiddl is tested with PyTorch from {OLDEST_TESTED} to {NEWEST_TESTED}. To install a tested "
-    f"version, run: pip install 'torch=={NEWEST_TESTED}.*'"
+    f"mpiddl is tested with PyTorch {TESTED}. To install it, run: pip install 'torch=={TESTED}.*'"
 )
 
 
-def _major_and_minor(version: str) -> tuple[int, ...]:
-    return tuple(int(number) for number in version.split(".")[:2])
-
-
 def is_tested(version: str) -> bool:
-    """Return whether the minor release of PyTorch's `version` is in the tested range."""
-    oldest = _major_and_minor(OLDEST_TESTED)
-    newest = _major_and_minor(NEWEST_TESTED)
-    return oldest <= _major_and_minor(version) <= newest
+    """Return whether PyTorch's `version` belongs to the tested minor release."""
+    return version.split(".")[:2] == TESTED.split(".")
 
 
 @contextmanager
 def note_untested_version() -> Iterator[None]:
-    """Add the tested versions to an unexpected error, if the installed PyTorch is none of them."""
+    """Add the tested version to an unexpected error, if the installed PyTorch is another one."""
     try:
         yield
     except MpiddlError:  # it has its own cause and remedy

@@ -39,14 +39,7 @@ def test_the_per_thread_default_stream_gives_the_models_of_numpy(chosen_by):
 
 
 def test_a_step_keeps_a_stream_that_was_chosen_by_use():
-    class ForgetfulStream(cupy.cuda.Stream):
-        """Ends a block as CuPy 14.0 to 14.2 do, which forget a stream that `use` has chosen."""
-
-        def __exit__(self, *error):
-            super().__exit__(*error)
-            cupy.cuda.Stream.null.use()
-
-    stream = ForgetfulStream(non_blocking=True)
+    stream = cupy.cuda.Stream(non_blocking=True)
     stream.use()
     try:
         with mpiddl.Trainer(cupy.ones(64), "bsp / allreduce") as trainer:

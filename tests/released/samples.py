@@ -24,7 +24,6 @@ def unpack(sample, root):
     """Unpack `sample` below `root`, and return its folder."""
     folder = root / sample
     with tarfile.open(FOLDER / f"{sample}.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(folder.parent)
     return folder
 

@@ -8,12 +8,7 @@ from typing import Any
 import torch
 
 from mpiddl.arrays import Array
-from mpiddl_extras.pytorch.internals import (
-    custom_function,
-    exposes_saved_tensors,
-    is_lazy_clone,
-    saved_tensor_attrs,
-)
+from mpiddl_extras.pytorch.internals import custom_function, is_lazy_clone, saved_tensor_attrs
 
 
 def nodes_of(loss: Any, inputs: Iterable[Any]) -> list[Any]:
@@ -42,8 +37,6 @@ def is_reentrant(kind: type) -> bool:
 
 def reads_detached(nodes: Iterable[Any], x: Array) -> bool:
     """Return whether a node may have saved a part of `x` (d,) to which it passes no gradient."""
-    if not exposes_saved_tensors():
-        return True
     memory = range(x.ctypes.data, x.ctypes.data + x.nbytes)
     for node in nodes:
         for name in saved_tensor_attrs(node.__class__):

@@ -74,9 +74,9 @@ class TorchProblem(SampledProblem):
     >>> print(mpiddl.simulate(job)[0].x.round(2))  # the weight and the bias
     [3. 1.]
 
-    - Hooks, parametrizations, pruning, tied and frozen parameters, sparse gradients, TorchScript,
-      activation checkpointing and autocast work. Gradient hooks, reentrant checkpointing and
-      detached weights turn `overlap` off.
+    - Hooks, parametrizations, pruning, tied and frozen parameters, sparse gradients, activation
+      checkpointing and autocast work. Gradient hooks, reentrant checkpointing and detached weights
+      turn `overlap` off.
     - Each worker has a copy of the module and the loss, whose buffers and plain attributes evolve
       separately. Checkpoints include them, and the curve uses worker 0's.
     - Samples are loaded in the training process, so `num_workers` has no effect. Dropout and
@@ -90,9 +90,6 @@ class TorchProblem(SampledProblem):
     - These are refused: iterable data sets, ``batch_size=None``, lazy parameters, different
       parameters that share memory, trainable tensors outside the module and the loss, and
       attributes that `copy.deepcopy` rejects.
-    - On PyTorch 2.3 there is no overlap, and a `TensorDataset` cannot hold unsigned integers of
-      more than 8 bits. A module cannot hold a `torch.Generator`, nor can a sampler whose order is
-      used.
 
     ``to_module(x)`` and ``to_loss_fn(x)`` return the trained module and loss. The module is in
     evaluation mode, so call `train()` before you train it in your own loop.

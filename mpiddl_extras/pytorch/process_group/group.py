@@ -429,8 +429,6 @@ class ProcessGroup(internals.GroupWithoutBackend, dist.ProcessGroup):  # type: i
 
 for _name in UNSUPPORTED:
     setattr(ProcessGroup, _name, partialmethod(ProcessGroup.refuse, _name))
-for _name, _current in internals.FORMER_GROUP_METHODS.items():
-    setattr(ProcessGroup, _name, getattr(ProcessGroup, _current))
 
 
 def group_of(ddp: DistributedDataParallel) -> ProcessGroup:

@@ -79,7 +79,6 @@ def initialize(
         return kind(own, options.group_id, options.timeout)
 
     internals.register_backend(BACKEND, create)
-    internals.shut_down_on_destroy()
     store = dist.HashStore()
     _init_process_group(BACKEND, timeout=timeout, world_size=comm.size, rank=comm.rank, store=store)
     atexit.unregister(_at_exit)

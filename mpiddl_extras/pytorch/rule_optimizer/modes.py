@@ -41,20 +41,12 @@ MODES = [
     Mode(torch.is_autocast_cache_enabled, torch.set_autocast_cache_enabled, True),
     Mode(_autocast_depth, _set_autocast_depth, 0),
 ]
-if hasattr(torch, "get_autocast_dtype"):
-    for _device, _dtype in ("cpu", torch.bfloat16), ("cuda", torch.float16):
-        for _get, _set, _default in (
-            (torch.is_autocast_enabled, torch.set_autocast_enabled, False),
-            (torch.get_autocast_dtype, torch.set_autocast_dtype, _dtype),
-        ):
-            MODES.append(Mode(partial(_get, _device), partial(_set, _device), _default))
-else:  # PyTorch 2.3
-    MODES += [
-        Mode(torch.is_autocast_cpu_enabled, torch.set_autocast_cpu_enabled, False),
-        Mode(torch.get_autocast_cpu_dtype, torch.set_autocast_cpu_dtype, torch.bfloat16),
-        Mode(torch.is_autocast_enabled, torch.set_autocast_enabled, False),
-        Mode(torch.get_autocast_gpu_dtype, torch.set_autocast_gpu_dtype, torch.float16),
-    ]
+for _device, _dtype in ("cpu", torch.bfloat16), ("cuda", torch.float16):
+    for _get, _set, _default in (
+        (torch.is_autocast_enabled, torch.set_autocast_enabled, False),
+        (torch.get_autocast_dtype, torch.set_autocast_dtype, _dtype),
+    ):
+        MODES.append(Mode(partial(_get, _device), partial(_set, _device), _default))
 
 
 def _swap_modes(values: tuple[object, ...]) -> tuple[object, ...]:

@@ -132,7 +132,7 @@ def _may_hold_state(state_dict: dict[str, Any]) -> bool:
     if not isinstance(state, dict):
         return bool(state)
 
-    # Without momentum, the SGD of PyTorch 2.3 stores a buffer of None for each parameter.
+    # State dicts stored with PyTorch 2.3 have buffers of None for SGD without momentum.
     for entry in state.values():
         if not isinstance(entry, dict) or any(value is not None for value in entry.values()):
             return True

@@ -98,7 +98,6 @@ def train(text: str, folder: Path, plan: list[int | str], workers=WORKERS, in_pl
 def released(tmp_path_factory) -> Path:
     folder = tmp_path_factory.mktemp("released")
     with tarfile.open(ARCHIVE) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(folder)
     return folder
 

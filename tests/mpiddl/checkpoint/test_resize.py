@@ -354,7 +354,6 @@ def test_a_released_checkpoint_resumes_on_another_size(index, workers, tmp_path,
     """Its owner saved x only, so the other entries of a `Session`'s state are added here."""
     with tarfile.open(ARCHIVE) as archive:
         names = (one for one in archive if one.name.removeprefix("./").startswith(f"{index}/"))
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(tmp_path, names)
     decode, session = resize.LazyDecoder.decode, Loop(None).get_state() | {"steps": SAVED}
 

@@ -13,7 +13,7 @@ from tests.sampling import sweep
 torch = pytest.importorskip("torch")
 versions = pytest.importorskip("mpiddl_extras.pytorch.versions")
 
-COMMAND = f"pip install 'torch=={versions.NEWEST_TESTED}.*'"
+COMMAND = f"pip install 'torch=={versions.TESTED}.*'"
 FUTURE = """
 import torch, torch.distributed.fsdp, torch._dynamo
 torch.__version__ = "9.0.0"
@@ -47,7 +47,7 @@ for construct in (
 needs_mpirun = pytest.mark.skipif(mpirun() is None, reason="no mpirun")
 
 
-def test_the_extra_and_the_manual_give_the_tested_range():
+def test_the_extra_and_the_manual_give_the_tested_version():
     setup = ConfigParser()
     setup.read(ROOT / "setup.cfg")
     admitted = Requirement(setup["options.extras_require"]["torch"].strip()).specifier
@@ -55,17 +55,16 @@ def test_the_extra_and_the_manual_give_the_tested_range():
         assert (version in admitted) == versions.is_tested(version), version
 
     manual = "".join(page.read_text("utf-8") for page in (ROOT / "docs").rglob("*.md"))
-    assert f"{versions.OLDEST_TESTED} to {versions.NEWEST_TESTED}" in manual
-    upper_bounds = {str(part) for part in admitted if part.operator == "<"}
-    assert set(re.findall(r'pip install "?torch([^" ]*)', manual)) == upper_bounds
+    assert f"supports version {versions.TESTED}" in manual
+    assert set(re.findall(r'pip install "?torch([^" ]*)', manual)) == {str(admitted)}
 
 
 @pytest.mark.parametrize(
     ("version", "kind", "notes"),
     [
         ("9.0.0.dev20300101+cpu", TypeError, 1),
-        ("2.2.2", TypeError, 1),
-        (f"{versions.NEWEST_TESTED}.9", TypeError, 0),
+        ("2.15.0", TypeError, 1),
+        (f"{versions.TESTED}.9", TypeError, 0),
         ("9.0.0", mpiddl.ConfigurationError, 0),
     ],
 )

@@ -32,6 +32,5 @@ def read(folder):
 def unpack(name, folder):
     """Return a copy, in `folder`, of a sweep that a release wrote with the options `SMALL`."""
     with tarfile.open(ROOT / f"tests/released/{name}.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(folder)
     return folder / "sweep"

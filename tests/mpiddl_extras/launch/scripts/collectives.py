@@ -89,8 +89,6 @@ def objects(rank, ranks):
     assert found == [values[1]]
     dist.scatter_object_list(found := [None], values if rank == 1 else None, 1)
     assert found == [values[rank]]
-    if not hasattr(dist, "send_object_list"):  # PyTorch 2.3
-        return
     if rank == 1:
         dist.send_object_list(values, 0)
     elif rank == 0:

@@ -1,6 +1,5 @@
 """What a TorchProblem reports on its held-out data."""
 
-import runpy
 from itertools import product
 
 import pytest
@@ -14,7 +13,6 @@ from torch.utils.data import DataLoader, TensorDataset
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.pytorch import TorchProblem
-from mpiddl_extras.pytorch import internals
 from mpiddl_extras.pytorch.problem.accuracy import rewards_labels
 
 TOKENS = torch.tensor([[1, 2, 0, 0], [2, 1, 1, 0], [1, 0, 0, 0]])
@@ -167,12 +165,3 @@ def test_only_a_loss_that_skips_a_class_loses_the_accuracy(name, shape):
 @pytest.mark.parametrize("name", SEQUENCE_LOSSES)
 def test_a_loss_that_skips_or_shifts_positions_loses_the_accuracy(name):
     assert verdicts(SEQUENCE_LOSSES[name], (8, 7)) == {False}
-
-
-def test_tensors_are_copied_if_pytorch_cannot_share_them(monkeypatch):
-    monkeypatch.delattr(torch, "_lazy_clone")
-    monkeypatch.delattr(torch._C, "_is_cow_tensor")
-    names = runpy.run_path(internals.__file__)
-    copied = names["lazy_clone"](SCORES)
-    assert torch.equal(copied, SCORES)
-    assert not names["is_lazy_clone"](copied)

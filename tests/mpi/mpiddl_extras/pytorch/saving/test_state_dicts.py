@@ -3,7 +3,7 @@
 import io
 import pickle
 import warnings
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from copy import deepcopy
 
 import pytest
@@ -339,8 +339,7 @@ def test_pickles_and_copies_of_the_model_are_plain(comm, variant):
         torch.save(model, file := io.BytesIO())
         copy = deepcopy(model)
         assert b"mpiddl" not in file.getvalue() + pickle.dumps(copy)
-        allowing = getattr(torch.serialization, "safe_globals", nullcontext)  # not in PyTorch 2.3
-        with allowing([type(one) for one in model.modules()]):
+        with torch.serialization.safe_globals([type(one) for one in model.modules()]):
             assert_same(torch.load(io.BytesIO(file.getvalue())), model.state_dict())
         if comm.rank == 0:
             copy.load_state_dict(network(1).state_dict())
