@@ -17,12 +17,12 @@ import os
 import re
 import shutil
 import sys
-import zipfile
 from collections.abc import Iterable
 from contextlib import suppress
 from math import inf
 from pathlib import Path
 from typing import Any, BinaryIO
+lazy import zipfile
 
 from mpiddl.arrays import Array
 from mpiddl.checkpoint.stored_arrays import write_array

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from functools import partial
 from math import inf
 from typing import Any
-from zipfile import ZipFile
+lazy from zipfile import ZipFile
 
 from mpiddl.checkpoint import migrate
 from mpiddl.checkpoint.collective import LOOP_KEY, TrainingLoop, run_on_all_ranks
