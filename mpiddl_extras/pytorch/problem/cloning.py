@@ -92,7 +92,7 @@ def clone(module: Any, loss: Any, frozen: FrozenTensors | None = None) -> tuple[
             memo[id(value)] = value.detach().clone()
 
     try:
-        with torch.no_grad():  # or TorchScript's copies would not be leaves
+        with torch.no_grad():  # or a module's own `__deepcopy__` may give no leaves
             copied = deepcopy(combined, memo)
     except (TypeError, RuntimeError) as error:
         raise ConfigurationError(

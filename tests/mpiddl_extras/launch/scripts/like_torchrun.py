@@ -27,7 +27,15 @@ from tests.mpiddl_extras.launch.scripts.checks import RANK, WORLD, by_hand, opti
 from tests.mpiddl_extras.launch.scripts.features import batches, loss, network, train
 from tests.mpiddl_extras.launch.scripts.in_process import call
 
+
+def exchanges_ranks(group):
+    received = torch.empty(WORLD.size)
+    group.alltoall_base(received, torch.full([WORLD.size], float(RANK)), [], []).wait()
+    return received.tolist() == [*range(WORLD.size)]
+
+
 INHERITED = {  # members of the group that need no backend, and a check of each
+    "alltoall_base": exchanges_ranks,  # it calls all_to_all_single
     "rank": lambda group: group.rank() == RANK,
     "size": lambda group: group.size() == WORLD.size,
     "name": lambda group: group.name() == "mpiddl",
