@@ -26,7 +26,7 @@ from bench.verify.spec import TrialSpec
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.malloc import TRIAL_TRIM_THRESHOLD, retain_freed_memory
 lazy from bench.verify.judging import judge_recursion, judge_run
-lazy from bench.verify.report import report
+lazy from bench.verify.report import report as report_trials  # `report` is the submodule
 lazy from bench.verify.selection import select, trial_specs
 lazy from theory.verify.report import TrialResult
 lazy from theory.verify.suite import TRIALS
@@ -81,7 +81,7 @@ def verify(options: VerifyOptions) -> None:
                 )
             machine |= {"stages": runner.seconds}
             skipped = len(trial_specs(options.only)) - len(specs)
-            code = report(
+            code = report_trials(
                 console,
                 options.out,
                 machine,
