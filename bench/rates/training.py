@@ -165,7 +165,6 @@ def algorithm_of_training(training: Training) -> Algorithm:
 
 def weights_of_gradients(training: Training) -> GradientWeights:
     """Return the weights that theory computes from the first `lag_rounds` of the arrival order."""
-    # These import SymPy, which a rank that only trains does not need.
     rounds = training.lag_rounds
     shortened = training._replace(horizons=(rounds,))
     job = library_run(shortened, _problem(shortened))

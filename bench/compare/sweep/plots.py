@@ -22,7 +22,7 @@ from mpiddl.system.inputs.errors import escaped
 from mpiddl.system.saving import atomic_write
 
 Styles = Mapping[str, Mapping[str, Any]]  # Matplotlib's line properties, by variant
-Panel = Callable[["Axes", str, Sequence[SweepRow], Styles], None]  # draws on axes, given a title
+type Panel = Callable[[Axes, str, Sequence[SweepRow], Styles], None]  # draws on axes, given a title
 
 COSTS = {"seconds": "simulated time", "bytes": "bytes sent"}
 MARKERS = "osv^DPX<>"  # nine, so that with ten colours 90 variants look different

@@ -197,7 +197,6 @@ def _with_power(point: Point, before: Point) -> Point:
 
 def _proved_powers(trial: Trial) -> ProvedPowers | None:
     """Return the powers of the variant's row in the table of rates, if it has one."""
-    # These import SymPy, which a rank that only trains does not need.
     job = library_run(trial)
     row = None if missing_reference(job) else table_row(algorithm_of(job))
     if row is None:
