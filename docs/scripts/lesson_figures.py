@@ -316,8 +316,8 @@ def architectures(figure: Figure) -> None:
     """Draw who sends to whom under all-reduce, with a parameter server, and in gossip."""
     workers = 6
     angles = np.linspace(0, 2 * np.pi, workers, endpoint=False)
-    places = [(np.sin(angle), np.cos(angle)) for angle in angles]
-    centre = (0, 0)
+    places: list[tuple[float, float]] = [(np.sin(angle), np.cos(angle)) for angle in angles]
+    centre = (0.0, 0.0)
     ring = list(pairwise([*places, places[0]]))
     star = [(place, centre) for place in places]
     graph = [*ring, (places[1], places[5]), (places[2], places[4])]

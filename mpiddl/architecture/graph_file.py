@@ -202,7 +202,7 @@ def _from_edges(graph: GraphFile, n: int) -> Matrix:
 def _rounding_errors(graph: GraphFile, w: Matrix) -> Matrix:
     """Return how far each weight may be from the value that was printed; zeros are exact."""
     exponents = np.floor(np.log10(np.where(w > 0, w, 1)))
-    errors = 0.5 * 10.0 ** np.maximum(-graph.decimals, exponents + 1 - graph.digits)
+    errors: Matrix = 0.5 * 10.0 ** np.maximum(-graph.decimals, exponents + 1 - graph.digits)
     if graph.digits <= 9 or np.array_equal(w.astype(np.float32), w):  # perhaps computed in float32
         errors += np.finfo(np.float32).eps
     return np.where(w > 0, errors, 0.0)

@@ -86,7 +86,7 @@ class Difference(Claim):
 
         rounds = np.arange(ROUNDS + 1)
         lines = [line(channel, rounds, np.maximum(run, 1e-16)) for channel, run in runs.items()]
-        means = [theorem.at(T=T, **symbols) for T in rounds[5::5]]
+        means = [theorem.at(T=T, **symbols) for T in rounds[5::5].tolist()]
         lines.append(line("bound on running mean", rounds[5::5], means, "bound"))
         plot = Plot("Bias of top-k", "round", "|grad f|^2", tuple(lines), log_y=True)
         return replace(require_control_fails(main, control), reason=reason).with_plots(plot)

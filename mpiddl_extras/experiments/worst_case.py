@@ -47,7 +47,7 @@ class WorstCase(Claim):
         """Compare the final f - f* with the bound."""
         theorem = find_theorem(self.subject.theorem)
         rounds = np.arange(ROUNDS + 1)
-        bounds = [theorem.at(T=T, gam=STEP_SIZE, L=1, R2=1) for T in rounds[1:]]
+        bounds = [theorem.at(T=T, gam=STEP_SIZE, L=1, R2=1) for T in rounds[1:].tolist()]
         gaps = outcomes["worst_case", self.step_size].curve["loss"]
 
         reason = (

@@ -356,7 +356,7 @@ def _last_tenth(series: Curve) -> Floats:
 
 def _vanishes(series: Curve) -> bool:
     """Whether a curve ends at zero up to rounding, and not merely up to noise."""
-    late = np.abs(_last_tenth(series)).max()
+    late: float = np.abs(_last_tenth(series)).max()
     return series.min_is_zero and late <= max(series.resolution, VANISHED_RATIO * series.mean.max())
 
 

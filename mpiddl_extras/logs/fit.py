@@ -99,7 +99,7 @@ def log_bins(t: Floats, runs: Floats) -> Bins:
     # Second differences remove the trend, so their median size measures the noise.
     diff2 = np.abs(np.diff(runs.mean(axis=0), 2)) if len(t) > 2 else np.zeros(1)
     noise = []
-    for start, count in zip(starts, counts, strict=True):
+    for start, count in zip(starts.tolist(), counts.tolist(), strict=True):
         first = max(0, min(start, len(diff2) - MIN_NOISE_SAMPLES))
         stop = start + max(count, MIN_NOISE_SAMPLES)
         noise.append(np.median(diff2[first:stop]) / MEDIAN_SECOND_DIFFERENCE)
@@ -149,8 +149,8 @@ def _exponent(bins: Bins, floor: Estimate, margin: float, span: float = 10) -> E
     # The window ends before the first bin after the peak whose excess is not significant.
     significant = bins.y - floor.value > np.maximum(NOISE_SIGMAS * bins.error, margin)
     peak = int(bins.y.argmax())
-    insignificant = np.flatnonzero(~significant[peak:])
-    last = max(peak + insignificant[0] - 1, 0) if len(insignificant) else len(significant) - 1
+    insignificant = np.flatnonzero(~significant[peak:]).tolist()
+    last = max(peak + insignificant[0] - 1, 0) if insignificant else len(significant) - 1
 
     # It has at least three bins. It leaves out the rise to the peak if enough remains.
     first = min(bins.t[last] / span, bins.t[max(last - 2, 0)])

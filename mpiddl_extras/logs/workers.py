@@ -123,7 +123,8 @@ def _gradient_estimates(log: Log) -> tuple[Floats, dict[str, Floats]]:
             known.update(zip(run.steps, run.values, strict=True))
         columns[name] = np.array([known.get(step, 0.0) for step in steps])
 
-    usable = np.isfinite([*columns.values()]).all(axis=0) & (columns["workers"] > 1)
+    table = np.array([*columns.values()])
+    usable = np.isfinite(table).all(axis=0) & (columns["workers"] > 1)
     if usable.sum() < MIN_ESTIMATES:
         raise InputError(
             f"the log has {usable.sum()} finite estimates of the gradient, but {MIN_ESTIMATES} are "

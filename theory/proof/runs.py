@@ -299,7 +299,9 @@ class SimulatedRun:
     def nearby_gradients(self) -> Array:
         """The stochastic gradients of `nearby_rounds`; 0 before the run began."""
         rounds = self.nearby_rounds
-        return np.where(rounds[..., None, None] < 0, 0, self.g_sampled[rounds % self.trial.T])
+        is_before = rounds[..., None, None] < 0
+        sampled: Array = np.where(is_before, 0, self.g_sampled[rounds % self.trial.T])
+        return sampled
 
     @cached_property
     def read_errors(self) -> Array:

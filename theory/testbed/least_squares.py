@@ -32,7 +32,8 @@ class LeastSquares(Problem):
     @cached_property
     def hessian(self) -> Floats:
         """The Hessian a'a / m, (d, d)."""
-        return self.a.T @ self.a / len(self.a)
+        hessian: Floats = self.a.T @ self.a / len(self.a)
+        return hessian
 
     @cached_property
     def optimum(self) -> Floats:
@@ -42,7 +43,8 @@ class LeastSquares(Problem):
     @cached_property
     def residuals(self) -> Floats:
         """The residuals y - a x* at the minimum, (m,)."""
-        return self.y - self.a @ self.optimum
+        residuals: Floats = self.y - self.a @ self.optimum
+        return residuals
 
     @property
     def f_star(self) -> float:
@@ -61,7 +63,8 @@ class LeastSquares(Problem):
 
     def gradient(self, v: Floats) -> Floats:
         """Return grad f(v): (..., d) -> (..., d)."""
-        return (v - self.optimum) @ self.hessian
+        gradient: Floats = (v - self.optimum) @ self.hessian
+        return gradient
 
     def gradients(self, y: Floats) -> Floats:
         """Return grad f(y_i), since all workers share the data: (..., n, d) -> (..., n, d)."""

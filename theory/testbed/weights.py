@@ -49,7 +49,9 @@ class GradientWeights:
         Unlike the `surplus`, it also grows if the weights do not have the mean 1.
         """
         is_active = np.eye(len(self.shares))[self.workers]
-        return self.running_sum(is_active) - np.outer(np.arange(len(is_active) + 1), self.shares)
+        steps = np.arange(len(is_active) + 1)
+        lead: Floats = self.running_sum(is_active) - np.outer(steps, self.shares)
+        return lead
 
     def with_unit_mean(self) -> GradientWeights:
         """Return weights with the mean 1. They give the same run at pi1 times the step size."""
@@ -140,7 +142,8 @@ class WeightedProblem(Problem):
     def all_gradients(self, y: Floats) -> Floats:
         """Return grad f_i(y) of all workers: (..., 1, d) -> (..., n, d)."""
         gradients = self.problem.gradients(y)
-        return gradients - self.order.shares[None] @ gradients + self.gradient(y)
+        shifted: Floats = gradients - self.order.shares[None] @ gradients + self.gradient(y)
+        return shifted
 
     def above_tangents(self, y: Floats) -> Floats:
         """Return each f_i(y) less its tangent at x*: (..., 1, d) -> (..., n, 1).
@@ -163,7 +166,8 @@ class WeightedProblem(Problem):
     def correction(self, v: Floats, *, after_step: bool = False) -> Floats:
         """Return sum_i d_ti grad f_i(v_t), with the surplus before or after step t."""
         surplus = self.order.surplus[1:] if after_step else self.order.surplus[:-1]
-        return surplus[:, None] @ self.all_gradients(v)
+        correction: Floats = surplus[:, None] @ self.all_gradients(v)
+        return correction
 
     def draws(self, rng: np.random.Generator, steps: int, workers: int) -> NDArray[Any]:
         """Return the additive noise, (steps, workers, d)."""

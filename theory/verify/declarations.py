@@ -150,7 +150,8 @@ def _terms(use: _Use, runs: Sequence[SimulatedRun]) -> Array | None:
     except ProofError, KeyError, ValueError, NotImplementedError:
         return None  # this recursion lacks one of its names or constants
 
-    terms = np.array([c * atoms[:, index] for index, c in enumerate(coefficients)])
+    products = [c * atoms[:, index] for index, c in enumerate(coefficients)]
+    terms = np.array(products)
     terms = terms[..., : first.steps, 0, 0]
     if use.facts.lines[use.condition.line - 1].scope is Scope.WEIGHTED_AVERAGE:
         return weighted_mean(terms, runs[0].values)[..., None]

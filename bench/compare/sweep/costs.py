@@ -72,5 +72,6 @@ def cost_to_target(fine: Curve, target: float, higher_is_better: bool = True) ->
 
     # Interpolate between the points before and after the crossing. A score may be NaN at first.
     pair = slice(max(reached[0] - 1, 0), reached[0] + 1)
-    needed = np.fmin(np.ceil(np.interp(sign * target, score[pair], rounds[pair])), rounds[pair][-1])
+    crossing: float = np.interp(sign * target, score[pair], rounds[pair])
+    needed = np.fmin(np.ceil(crossing), rounds[pair][-1])
     return Cost(*(float(np.interp(needed, rounds, fine[column])) for column in Cost._fields))

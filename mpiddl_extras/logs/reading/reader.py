@@ -202,7 +202,7 @@ def _numeric_column(table: Table, column: int) -> Column:
 
 
 def _reject(table: Table, rows: NDArray[np.intp], cause: str, remedy: str) -> NoReturn:
-    raise file_error(table.path, table.lines[rows.min()], cause, remedy)
+    raise file_error(table.path, table.lines[int(rows.min())], cause, remedy)
 
 
 def _columns(table: Table, roles: Mapping[str, int], notices: list[str]) -> dict[str, Column]:
@@ -379,7 +379,8 @@ def _add_file(
                 remedy += f". {choice_of_rounds('round')}"
             starts = group[1:][np.diff(counter[group]) < 0]
             if _may_be_of_test(table, starts[0], roles[quantity]):
-                may_be_banner = _may_be_of_test(table, group[0], roles[quantity])  # of each run
+                first_row = int(group[0])
+                may_be_banner = _may_be_of_test(table, first_row, roles[quantity])  # of each run
                 of_test = "the heading of a test: call that loss val_loss, or see --help"
                 remedy = f"{remedy}. If it follows" if may_be_banner else "It follows"
                 remedy += f" {of_test}"
@@ -483,7 +484,7 @@ def _drop_overflows(
     if len(finite) in (0, len(run.steps)):
         return run
     trailing = np.arange(finite[-1] + 1, len(run.steps))
-    usual = max(1, np.diff(finite, prepend=-1).max() - 1)
+    usual = max(1, int(np.diff(finite, prepend=-1).max()) - 1)
     rows = finite if ends_finite and len(trailing) <= usual else np.r_[finite, trailing]
     if (count := len(run.steps) - len(rows)) and role in QUANTITIES:
         where = f"{count} of {len(run.steps)} values of {role} are not finite, and are left out"

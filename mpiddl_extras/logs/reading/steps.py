@@ -98,7 +98,8 @@ def read_steps(
     total = 0.0
     name = table.header[column] if table.header else "step"
     if f"end of {name}" in table.header:
-        total = np.nanmax(table.optional_numbers(table.column(f"end of {name}")), initial=0)
+        ends: NDArray[np.float64] = table.optional_numbers(table.column(f"end of {name}"))
+        total = np.nanmax(ends, initial=0)
 
     # What the counter counts follows from its name, or else from its stride and the log's text.
     stride = np.median(np.diff(counter[logged], prepend=0))
@@ -138,7 +139,8 @@ def read_steps(
 
     if len(wrong := np.flatnonzero((counter < 0) | (counter > MAX_STEP) | (counter % 1 != 0))):
         cause = f"the step is not an integer from 0 to {MAX_STEP:g}"
-        raise file_error(table.path, table.lines[wrong[0]], cause, "Log the number of updates")
+        line = table.lines[int(wrong[0])]
+        raise file_error(table.path, line, cause, "Log the number of updates")
     return counter, unit, length
 
 

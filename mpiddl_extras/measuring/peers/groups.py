@@ -87,9 +87,8 @@ def rows(part: str, baseline: Result, grouped: Result) -> Iterator[Measurement]:
         ours = np.array(grouped.seconds[WARM_UP_STEPS:])
         yield summarize(f"{HOOK}, step", "s", theirs.tolist())
         yield summarize(f"{variant} in groups, step", "s", ours.tolist())
-        yield summarize(
-            f"{variant} vs {HOOK}", "x the time", ours / theirs, comparison.max_time_ratio
-        )
+        ratios = (ours / theirs).tolist()
+        yield summarize(f"{variant} vs {HOOK}", "x the time", ratios, comparison.max_time_ratio)
     else:
         yield summarize("dense, held-out loss", "nats", [baseline.loss])
         yield summarize(f"{variant} in groups, held-out loss", "nats", [grouped.loss])

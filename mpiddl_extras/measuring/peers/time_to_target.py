@@ -95,7 +95,8 @@ def time_to_target(comm: MPICommunicator) -> Iterator[Measurement]:
 
     timings: dict[str, Array] = {}
     for name, rows in last_rows.items():
-        steps, seconds, losses = np.transpose(rows)
+        columns: Array = np.transpose(rows)
+        steps, seconds, losses = columns
         timings[name] = np.where(losses <= TARGET, seconds, np.inf)
         if missed := int(np.isinf(timings[name]).sum()):
             yield summarize(name, f"seeds missed at rate {RATE}", [missed])

@@ -62,7 +62,7 @@ def _stored(array: Array) -> dict[str, Any]:
 
 
 def _restored(stored: dict[str, Any]) -> Array:
-    array = np.array(stored["values"].cpu().numpy()).view(ARRAY_TYPES[stored["type"]])
+    array: Array = np.array(stored["values"].cpu().numpy()).view(ARRAY_TYPES[stored["type"]])
     return array[...] if stored["is_view"] else array
 
 

@@ -166,7 +166,7 @@ class Runs:
                 return v * step.option.size / self.n
             return v if step.kind == "compress" else self._gradient(v, values, tilt)
 
-        matrix = 0
+        matrix: Array = 0
         for probability, _, program in branches:
             result = self._execute(program, values, apply)
             matrix += probability * np.vstack([result[name][:rows] for name, rows in after.items()])
@@ -190,7 +190,7 @@ class Runs:
                 values[name][:, : self.n] = self.centring if pair.is_deviation else 1 / self.n**0.5
             inputs.append(_moments(values, before))
 
-            expected = 0
+            expected: Array = 0
             for probability, _, program in branches:
                 results = (self._run(program, values, masks) for masks in self._samples(program))
                 expected += probability * np.mean(

@@ -47,7 +47,7 @@ class _AtEachStep(np.ndarray[Any, Any]):
     def __bool__(self) -> bool:
         return True
 
-    def __eq__(self, other: object) -> bool:
+    def __eq__(self, other: object) -> Any:
         return False
 
 

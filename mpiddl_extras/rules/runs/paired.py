@@ -105,7 +105,7 @@ class PairedRuns:
 
     def direct(self, step_size: float, run: int, counts: bool = False) -> Iterator[RoundEnd]:
         """Yield the rounds of one run."""
-        entries = np.zeros(2)
+        entries: Array = np.zeros(2)
         for result in self._run(step_size, run, counts):
             # The logs count from the start, so a difference gives this round's entries.
             before = entries

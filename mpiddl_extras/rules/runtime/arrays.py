@@ -83,7 +83,7 @@ def result_for(argument: Array, result: Array, like: Array) -> Array:
 class Zero(Vector):
     """What a name holds before it is assigned: the zero vector, but among numbers the number 0."""
 
-    def __array_ufunc__(self, ufunc: np.ufunc, method: str, *inputs: Any, **options: Any) -> Any:
+    def __array_ufunc__(self, ufunc: np.ufunc, method: str, /, *inputs: Any, **options: Any) -> Any:
         is_elementwise = method == "__call__" and not ufunc.signature and not options
         if is_elementwise:
             note_read(*inputs)

@@ -9,7 +9,14 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from types import BuiltinMethodType, FunctionType, GeneratorType, MethodType, SimpleNamespace
+from types import (
+    BuiltinMethodType,
+    FunctionType,
+    GeneratorType,
+    MethodType,
+    ModuleType,
+    SimpleNamespace,
+)
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -111,7 +118,7 @@ class SampledCall:
         if isinstance(value, FunctionType):
             is_own = value.__module__ == getattr(self._train, "__module__", None)
             return _variables(value, with_globals=is_own or isolation.is_users(value))
-        if isinstance(value, isolation.CODE):
+        if isinstance(value, (type, ModuleType)):
             names = members_of(value) if isolation.is_users(value) else {}
             return {name: part for name, part in names.items() if not name.startswith("__")}
         return _parts_of_object(value)

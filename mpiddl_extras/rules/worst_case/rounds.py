@@ -194,7 +194,9 @@ class RoundMatrices:
             results = [
                 self._run(branch, state, self.basis.scaling(curvatures)) for branch in branches
             ]
-            mean = sum(branch.probability * branch.after[:, : 1 + len(b)] for branch in results)
+            mean: Array = sum(
+                branch.probability * branch.after[:, : 1 + len(b)] for branch in results
+            )
             state = mean @ np.append(1, b)[:, None]
         return self.states.T @ state[:, 0]
 

@@ -60,7 +60,8 @@ def _v_old(run: SimulatedRun) -> Array:
 
 
 def _v_mid(run: SimulatedRun) -> Array:
-    return _v_old(run) - run.lr * run.window_sum(mean(run.noise))
+    v_mid: Array = _v_old(run) - run.lr * run.window_sum(mean(run.noise))
+    return v_mid
 
 
 def _window_sum_notation(name: str, terms: Callable[[SimulatedRun], Array]) -> dict[str, SymbolDef]:

@@ -256,11 +256,12 @@ def _excess(claim: _Claim, meaning: Meaning, *, cautious: bool = False) -> tuple
 
     # A step's own variance is too small if no run drew a rare outcome there. So a `cautious` one is
     # at least that of the average step, relative to the size of the terms.
-    variance = slack[1:].var(axis=0) * (len(slack) - 2)
+    variance: Array = slack[1:].var(axis=0) * (len(slack) - 2)
     if cautious:
         squares = size[0, :, :-1] ** 2
-        relative = np.nan_to_num(variance[:, :-1] / squares, posinf=0).mean()
-        variance[:, :-1] = np.maximum(variance[:, :-1], relative * squares)
+        ratios = variance[:, :-1] / squares
+        least = np.nan_to_num(ratios, posinf=0).mean() * squares
+        variance[:, :-1] = np.maximum(variance[:, :-1], least)
     return excess, np.sqrt(variance)
 
 

@@ -87,7 +87,8 @@ def _gossip(rng: np.random.Generator) -> Instance:
 def _sqrt_laplacian(rng: np.random.Generator) -> tuple[Floats, Floats, float]:
     """Return S = (I - W)^(1/2), the slowest or fastest mode of W (WORKERS, 1), and lam."""
     values, vectors = np.linalg.eigh(_ring_matrix(rng, 0.25))
-    root = (vectors * np.sqrt(np.maximum(1 - values, 0))) @ vectors.T
+    gaps = np.maximum(1 - values, 0)
+    root = (vectors * np.sqrt(gaps)) @ vectors.T
     index = 0 if rng.random() < 0.5 else WORKERS - 2
     return root, vectors[:, index : index + 1], float(values[-2])
 

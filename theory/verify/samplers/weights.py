@@ -164,11 +164,12 @@ def _long_delays(rng: np.random.Generator) -> Ints:
         np.full(STEPS, longest),
         longest * (np.arange(STEPS)[::-1] % longest == 0),
     ]
-    return np.asarray(np.minimum(delays[rng.integers(len(delays))], np.arange(STEPS)))
+    chosen: Ints = delays[rng.integers(len(delays))]
+    return np.minimum(chosen, np.arange(STEPS))
 
 
 def _largest_step(delays: Ints) -> dict[str, float]:
-    return {"gam": 1 / max(1, delays.max()), "mu": 1.0}
+    return {"gam": 1 / max(1, int(delays.max())), "mu": 1.0}
 
 
 def _window_limits(delays: Ints) -> tuple[sp.Expr, sp.Expr]:

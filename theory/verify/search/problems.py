@@ -96,7 +96,8 @@ class PiecewiseQuadratic(Problem):
 
     def value(self, v: Floats) -> Floats:
         """Return f(v): (..., d) -> (...)."""
-        return self.profile.value(v) @ self._mean_a
+        value: Floats = self.profile.value(v) @ self._mean_a
+        return value
 
     def gradient(self, v: Floats) -> Floats:
         """Return grad f(v): (..., d) -> (..., d)."""
@@ -115,7 +116,8 @@ class PiecewiseQuadratic(Problem):
         if self.distribution == NORMAL:
             return rng.normal(scale=size, size=shape)
         p = TWO_POINTS[self.distribution]
-        return ((rng.random(shape) < p) - p) * (size / sqrt(p * (1 - p)))
+        noise: Floats = ((rng.random(shape) < p) - p) * (size / sqrt(p * (1 - p)))
+        return noise
 
     def stochastic_grads(self, y: Floats, draws: Floats) -> Floats:
         """Return grad f_i(y_i) plus the noise in `draws`; all arrays are (..., n, d)."""

@@ -162,7 +162,7 @@ def _errors(measure: Measure, run: SimulatedRun, instance: Instance) -> Floats:
             raise Inadmissible("a growth factor is measured only without randomness")
         models = run.x if measure is Measure.GROWTH_X else run.virtual
         distance = np.sqrt(sq_norm(models - run.x_star))[:, instance.horizon, 0, 0]
-        growth = distance / instance.length
+        growth: Floats = distance / instance.length
         return np.where(growth > _ROUNDING, (growth / _TRANSIENT) ** (1 / instance.horizon), 0.0)
 
     _, value = MEASURES[measure]
