@@ -37,7 +37,8 @@ def patched_names(text):
     for node in nodes:
         if isinstance(node, ast.Call) and ast.unparse(node.func).endswith(".setattr"):
             owner, name = (ast.unparse(argument).strip("'") for argument in node.args[:2])
-            patched |= {owner, f"{full_names.get(owner, owner)}.{name}"}
+            is_full_name = isinstance(node.args[0], ast.Constant)
+            patched.add(owner if is_full_name else f"{full_names.get(owner, owner)}.{name}")
     return patched
 
 
