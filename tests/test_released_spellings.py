@@ -80,7 +80,8 @@ def test_a_sweeps_runs_get_the_spelling_of_what_they_ran():
 
 @pytest.mark.slow
 def test_a_rules_state_gets_it_everywhere_but_in_the_rules_own_values():
-    migrate = pytest.importorskip("mpiddl_extras.pytorch.saving.migrate", exc_type=ImportError)
+    pytest.importorskip("torch")
+    from mpiddl_extras.pytorch.saving import migrate
 
     def saved(version, compressor):
         worker = {"state": ["list", ["gtopk:1"]], "memory": ["tuple", [["list", [compressor, 3]]]]}

@@ -9,9 +9,9 @@ from packaging.requirements import Requirement
 import mpiddl
 from tests.launcher import ROOT, launch, mpirun
 from tests.sampling import sweep
+lazy from mpiddl_extras.pytorch import versions
 
 torch = pytest.importorskip("torch")
-versions = pytest.importorskip("mpiddl_extras.pytorch.versions")
 
 COMMAND = f"pip install 'torch=={versions.TESTED}.*'"
 FUTURE = """

@@ -14,11 +14,11 @@ import mpiddl
 from mpiddl import rules
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl_extras.rules.runtime import messages, unsent
+lazy from mpiddl_extras.pytorch.rule_optimizer import seeds
 
 torch = pytest.importorskip("torch")
 nn = torch.nn
 RuleOptimizer = mpiddl.pytorch.RuleOptimizer
-seeds = pytest.importorskip("mpiddl_extras.pytorch.rule_optimizer.seeds")
 pytestmark = [
     pytest.mark.mpi(min_size=2),
     pytest.mark.enough(3),

@@ -5,9 +5,9 @@ import pytest
 
 from mpiddl.errors import CheckpointError
 from tests.mpi.resizing import DATA, Counter
+lazy from mpiddl.pytorch import DistributedOptimizer
 
 torch = pytest.importorskip("torch")
-DistributedOptimizer = pytest.importorskip("mpiddl.pytorch").DistributedOptimizer
 
 pytestmark = [pytest.mark.mpi(min_size=2), pytest.mark.enough(3)]
 
