@@ -89,3 +89,23 @@ def test_a_rules_state_gets_it_everywhere_but_in_the_rules_own_values():
         return {"settings": settings, "worker": worker, "frozen": ()}
 
     assert migrate.upgrade_rule_state(saved(1, "gtopk:1")) == saved(2, "gtopk:1.0") | {"seed": 3}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("saved", "ours", "needs_format_1"),
+    [("ef+qsgd", "ecq+qsgd", True), ("gossip:ring,gamma=1", "gossip:ring", False)],
+)
+def test_only_a_state_dict_without_a_format_has_former_spellings(saved, ours, needs_format_1):
+    pytest.importorskip("torch")
+    from mpiddl_extras.pytorch.saving.migrate import upgrade_training_state
+
+    variant = mpiddl.Variant.parse(ours)
+    state = {"settings": json.dumps({"variant": str(mpiddl.Variant.parse(saved))}), "tree": "{}"}
+
+    def fits(state):
+        settings = upgrade_training_state(state, {}, variant)["settings"]
+        return json.loads(settings)["variant"] == str(variant)
+
+    assert fits(state)
+    assert fits(state | {"format": 3}) != needs_format_1

@@ -4,14 +4,15 @@ Each command lists its files, as glob patterns with a `Signature`. A signature m
 files of all earlier versions.
 """
 
-import fcntl
+import errno
 import os
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from mpiddl.errors import ConfigurationError
+from mpiddl.system.locks import LockHeld, acquire, names_file
 
 HEAD_BYTES = 1 << 20
 LOCK = ".mpiddl-bench.lock"
@@ -86,31 +87,27 @@ def require_own(folder: Path, results: Results) -> None:
 
 @contextmanager
 def locked(folder: Path) -> Iterator[None]:
-    """Keep other runs out of `folder`; raise ConfigurationError if one is there.
-
-    The system releases the lock however the process ends. Without locks, nothing is refused.
-    """
+    """Keep other runs out of `folder`; raise ConfigurationError if one is there."""
     path = folder / LOCK
-    with ExitStack() as held:
-        with suppress(OSError):  # no locks here, or no permission, which the caller reports
-            folder.mkdir(parents=True, exist_ok=True)
-            descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o666)
-            held.callback(os.close, descriptor)
-            if not _acquire(descriptor, path):
-                raise ConfigurationError(
-                    f"another run of the bench is writing into {folder}: wait for it, or choose "
-                    f"another folder. If its host has died, remove {path}"
-                )
-        try:
-            yield
-        finally:
-            with suppress(OSError):
-                path.unlink()
-
-
-def _acquire(descriptor: int, path: Path) -> bool:
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        return os.path.samestat(os.fstat(descriptor), path.stat())  # else its holder removed it
-    except BlockingIOError, FileNotFoundError:
-        return False
+        descriptor = acquire(path)
+    except LockHeld:
+        raise ConfigurationError(
+            f"another run of the bench is writing into {folder}: wait for it, or choose "
+            f"another folder. If its host has died, remove {path}"
+        ) from None
+    except OSError as error:
+        if error.errno in (errno.ENOSPC, errno.EDQUOT):
+            raise  # a full disk is no mistake in the command
+        raise ConfigurationError(
+            f"{path if os.path.lexists(path) else folder} cannot be written: "
+            f"{error.strerror or error}. Correct that, or choose another folder"
+        ) from None
+
+    try:
+        yield
+    finally:
+        with suppress(OSError):
+            if names_file(path, descriptor):
+                path.unlink()
+        os.close(descriptor)

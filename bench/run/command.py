@@ -3,6 +3,7 @@
 Every rank executes it. Only rank 0 has a console, so only it prints and saves.
 """
 
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -72,9 +73,12 @@ def _compare_cells(
 
 
 def with_folder[Saving: FolderOptions](
-    comm: MPICommunicator, options: Saving, console: Any
+    comm: MPICommunicator, options: Saving, console: Any, held: ExitStack
 ) -> Saving:
-    """Return the options with a new folder under out/, unless they name one; collective."""
+    """Return the options with a new folder under out/, unless they name one; collective.
+
+    The new folder is locked until `held` is closed.
+    """
 
     def create() -> Path | None:
         try:
@@ -86,7 +90,9 @@ def with_folder[Saving: FolderOptions](
 
     if options.out is not None or not options.save:
         return options
-    return replace(options, out=from_root(comm, create))
+    out = from_root(comm, create)
+    held.enter_context(exclusive_folder(comm, out))
+    return replace(options, out=out)
 
 
 def _draw(drawing: Drawing) -> Markup:
@@ -107,7 +113,11 @@ def _ask(name: str, experiment: Experiment, runner: JobRunner, results: RunOutpu
 
 
 def _run_parts(
-    comm: MPICommunicator, options: RunOptions, network: NamedNetwork, flat_network: Network
+    comm: MPICommunicator,
+    options: RunOptions,
+    network: NamedNetwork,
+    flat_network: Network,
+    held: ExitStack,
 ) -> int:
     """Make the tables and test the claims; return the exit code on rank 0."""
     # Check all input before any training.
@@ -123,7 +133,7 @@ def _run_parts(
         introduction=[line for one in experiments.values() for line in one.introduction],
         verbose=options.verbose and trains_on_device,
     )
-    options = with_folder(comm, options, console)
+    options = with_folder(comm, options, console, held)
 
     results = None
     if console is not None:
@@ -167,9 +177,10 @@ def run(options: RunOptions) -> None:
         communicator() as comm,
         variants.shared_spec_files(comm, options.variant_specs),
         exclusive_folder(comm, options.out),
+        ExitStack() as held,
     ):
         if options.measures_variants:
-            measure_variants(comm, options, with_folder)
+            measure_variants(comm, options, partial(with_folder, held=held))
             return
 
         require_device(comm, options.device)
@@ -178,7 +189,7 @@ def run(options: RunOptions) -> None:
         network = resolve_network(comm, options.network)
         flat_network = network.network  # of claims and timelines: each rank has its own link
         network = on_hosts(network, variants.ranks_per_host(options.variant_specs))
-        code = _run_parts(comm, options, network, flat_network)
+        code = _run_parts(comm, options, network, flat_network, held)
         if comm.rank == 0 and len(set(getattr(comm, "hosts", ()))) > 1:
             open_console().print(MEASURE_ON_HOSTS, markup=False, soft_wrap=True)
     if code:

@@ -8,8 +8,9 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.checkpoint import settings
+from mpiddl.checkpoint.descriptors import DamagedCheckpoint
 from mpiddl.checkpoint.folder import LOOP_KEY as LOOP_KEY
-from mpiddl.checkpoint.folder import MODEL_FILE, CheckpointFolder, DamagedCheckpoint
+from mpiddl.checkpoint.folder import MODEL_FILE, CheckpointFolder
 from mpiddl.checkpoint.known import KnownCheckpoints
 from mpiddl.checkpoint.lock import lock
 from mpiddl.checkpoint.state import Encoder
@@ -107,9 +108,10 @@ def save(
     is_root = core.comm.rank == 0
 
     def begin() -> int:
-        lock(path)
         if automatic:
-            known.require_replaceable(path)
+            known.claim(path)
+        else:
+            lock(path)
         return folder.begin(reused=path in known.folders)
 
     serial, *_ = yield from run_on_all_ranks(comm, lambda: begin() if is_root else None)
@@ -138,6 +140,7 @@ def save(
 
     def commit() -> None:
         if is_root:
-            folder.commit(serial, settings.settings_of(core) | loop.settings(), files, keep)
+            stored = settings.settings_of(core) | loop.settings()
+            folder.commit(serial, stored, core.workers, files, keep)
 
     yield from run_on_all_ranks(comm, commit)

@@ -1,6 +1,6 @@
-"""The files of a checkpoint, format 2.
+"""The files of a checkpoint, format 3.
 
-    FOLDER/mpiddl-checkpoint.json         manifest: version, settings, size and SHA-256 of each file
+    FOLDER/mpiddl-checkpoint.json         manifest: version, settings, workers, each file's SHA-256
     FOLDER/mpiddl-state-N/model.npz       the furthest worker's model, one array per name
     FOLDER/mpiddl-state-N/rank-R.npz      the state of rank R: a JSON tree and numbered arrays
 
@@ -25,23 +25,24 @@ from typing import Any, BinaryIO
 lazy import zipfile
 
 from mpiddl.arrays import Array
+from mpiddl.checkpoint.descriptors import SHORTAGES, DamagedCheckpoint, open_one_of_many
 from mpiddl.checkpoint.stored_arrays import write_array
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.system.symlinks import remove_link
+lazy from mpiddl.checkpoint.migrate import count_workers
 
-VERSION = 2  # adds the workers' weights, which a reader of version 1 would leave out of means
-READABLE_VERSIONS = 1, VERSION
+# Format 2 added the workers' weights, and 3 their number and the node "frozendict" of state.py.
+VERSION = 3
+READABLE_VERSIONS = 1, 2, VERSION
 MANIFEST = "mpiddl-checkpoint.json"
+MANIFEST_TYPES = {"serial": int, "settings": dict, "workers": int, "files": dict}
 MODEL_FILE = "model.npz"
+MAX_NAME_BYTES = 0xFFFF - len(".npy")  # of an array in a ZIP file
 LOOP_KEY = "owner"  # of the training loop's state in a rank's file
 PREFIX = "mpiddl-state-"
 UNFINISHED = "unfinished"
 MARKER = f"mpiddl-job-{os.urandom(8).hex()}"  # the same for all trainers of this process
 REMEDY = "restore it from a copy; mpiddl.load_model(folder, mean=False) reads one worker's model"
-
-
-class DamagedCheckpoint(CheckpointError):
-    """A file is missing or damaged, so an earlier checkpoint may be tried."""
 
 
 def folder_name(folder: object) -> str:
@@ -53,6 +54,25 @@ def folder_name(folder: object) -> str:
     raise ConfigurationError(
         f"a checkpoint folder must be a path, got {folder!r:.80}: pass 'checkpoints/run1'"
     )
+
+
+def require_storable(names: Iterable[object]) -> None:
+    """Raise ConfigurationError unless the parameters' `names` can be those of a model file."""
+    seen: dict[str, object] = {}
+    for name in names:
+        text = str(name)
+        if text in seen:
+            raise ConfigurationError(
+                f"the parameters {seen[text]!a:.80} and {name!a:.80} would have the same name in a "
+                "checkpoint: rename one"
+            )
+        if re.search(r"[\0\ud800-\udfff]", text) or len(text.encode()) > MAX_NAME_BYTES:
+            raise ConfigurationError(
+                f"a checkpoint cannot store the parameter's name {name!a:.80}: use valid Unicode "
+                f"without NUL, of at most {MAX_NAME_BYTES} bytes. If the name comes from a file, "
+                "read that in its own encoding"
+            )
+        seen[text] = name
 
 
 class CheckpointFolder:
@@ -113,7 +133,9 @@ class CheckpointFolder:
         with open(directory / name, "rb") as written:
             return {name: _size_and_hash(written)}
 
-    def commit(self, serial: int, settings: dict[str, Any], files: Any, keep: int | None) -> None:
+    def commit(
+        self, serial: int, settings: dict[str, Any], workers: int, files: Any, keep: int | None
+    ) -> None:
         """Make save number `serial` the checkpoint, then remove all but the newest `keep`.
 
         By default, as many stay as the folder has now.
@@ -126,7 +148,13 @@ class CheckpointFolder:
                 if directory.is_dir() and not directory.is_symlink():
                     _write_json(remove_link(directory / MANIFEST), previous)
 
-        manifest = {"version": VERSION, "serial": serial, "settings": settings, "files": files}
+        manifest = {
+            "version": VERSION,
+            "serial": serial,
+            "settings": settings,
+            "workers": workers,
+            "files": files,
+        }
         _write_json(self.directory(serial) / UNFINISHED, manifest)
         (self.directory(serial) / UNFINISHED).replace(self.path / MANIFEST)
         _sync(self.path)
@@ -182,19 +210,21 @@ class CheckpointFolder:
                     f"{path} has format version {manifest['version']!r}, but this mpiddl reads "
                     f"versions up to {VERSION}: upgrade mpiddl"
                 )
-            for key, kind in (("serial", int), ("settings", dict), ("files", dict)):
+            if manifest["version"] < 3:
+                manifest["workers"] = count_workers(manifest["settings"])
+            for key, kind in MANIFEST_TYPES.items():
                 if not isinstance(manifest[key], kind):
                     raise KeyError(key)
-        except (ValueError, KeyError, TypeError) as error:
+        except (ValueError, LookupError, TypeError) as error:
             raise DamagedCheckpoint(f"{path} is truncated or damaged ({error}): {REMEDY}") from None
         return manifest
 
     def open(self, manifest: dict[str, Any], name: str) -> BinaryIO:
-        """Open the file `name`, which then stays readable if a later save removes it."""
+        """Open the file `name`. descriptors.py says what happens if a later save removes it."""
         path = self.directory(manifest["serial"]) / name
         with suppress(FileNotFoundError, IsADirectoryError):
             if _visible(path) and isinstance(manifest["files"].get(name), dict):
-                return open(path, "rb")
+                return open_one_of_many(path)
         raise DamagedCheckpoint(f"{path} is missing: {REMEDY}")
 
     def verified_path(self, manifest: dict[str, Any], name: str) -> Path:
@@ -248,9 +278,12 @@ def report_fallback(cause: str, directory: Path) -> None:
 
 
 def _listdir(directory: Path) -> list[str]:
-    with suppress(OSError):
+    try:
         return os.listdir(directory)
-    return []
+    except OSError as error:
+        if error.errno in SHORTAGES:  # or a complete save would seem unfinished
+            raise
+        return []
 
 
 def _visible(path: Path) -> bool:

@@ -6,6 +6,7 @@ from hashlib import sha256
 from typing import Any
 
 from mpiddl.checkpoint.folder import CheckpointFolder, has_checkpoint
+from mpiddl.checkpoint.lock import lock
 from mpiddl.errors import CheckpointError
 
 
@@ -15,13 +16,23 @@ class KnownCheckpoints:
     def __init__(self) -> None:
         self.folders: set[str] = set()
         self._digests: set[bytes] = set()
+        self.is_refused = False  # whether `claim` has failed, and never succeeded
+        self._has_claimed = False
 
     def add(self, folder: str, files: dict[str, Any]) -> None:
         """Note the checkpoint in `folder`, whose manifest lists these `files`."""
         self.folders.add(folder)
         self._digests.add(_digest(files))
 
-    def require_replaceable(self, folder: str) -> None:
+    def claim(self, folder: str) -> None:
+        """Lock `folder` for automatic saves; raise CheckpointError if it is another run's."""
+        self.is_refused = not self._has_claimed
+        lock(folder)
+        self._require_replaceable(folder)
+        self.is_refused = False
+        self._has_claimed = True
+
+    def _require_replaceable(self, folder: str) -> None:
         """Raise CheckpointError if `folder` holds a checkpoint that is not one of these."""
         if not has_checkpoint(folder):
             return

@@ -10,10 +10,10 @@ lazy from zipfile import ZipFile
 
 from mpiddl.checkpoint import migrate
 from mpiddl.checkpoint.collective import LOOP_KEY, TrainingLoop, run_on_all_ranks
+from mpiddl.checkpoint.descriptors import DamagedCheckpoint
 from mpiddl.checkpoint.folder import (
     MODEL_FILE,
     CheckpointFolder,
-    DamagedCheckpoint,
     report_fallback,
     verify,
 )
@@ -54,12 +54,12 @@ def load(core: Core, loop: TrainingLoop, path: str, known: KnownCheckpoints) -> 
             with _Checkpoint(core, loop, folder, manifest) as checkpoint:
                 try:
                     yield from run_on_all_ranks(comm, checkpoint.open)
+                    yield from checkpoint.restore()  # a later save may still remove a file
                 except DamagedCheckpoint as error:
                     cause = cause or str(error)
                     continue
                 if cause and is_root:
                     report_fallback(cause, folder.directory(manifest["serial"]))
-                yield from checkpoint.restore()
                 known.add(path, manifests[0]["files"])  # the newest, even if it is damaged
                 return
 
@@ -77,7 +77,9 @@ class _Checkpoint(ExitStack):
         self.manifest = manifest
 
         self.ours = settings_of(core) | loop.settings()
-        self.stored = migrate.upgrade_settings(manifest["settings"], self.ours, core.variant)
+        self.stored = migrate.upgrade_settings(
+            manifest["settings"], self.ours, core.variant, manifest["version"]
+        )
         self.layouts = getattr(loop, "layouts", None)  # see pytorch/saving/stored_layouts.py
         if self.layouts:
             self.ours |= self.layouts.settings_like(self.stored)

@@ -1,18 +1,13 @@
 """One job at a time writes to a checkpoint folder.
 
-Rank 0 holds a `flock` on a file in the folder, which the system releases however the process ends.
-On NFSv3, however, the server keeps the locks of a host that died until that host restarts.
-Readers take no lock. Where the file system has no locks, nothing is refused.
+Rank 0 holds the lock of system/locks.py until training ends. Readers take no lock.
 """
 
-import fcntl
 import os
-import time
-from contextlib import suppress
 from pathlib import Path
 
 from mpiddl.errors import CheckpointError
-from mpiddl.system.symlinks import remove_link
+from mpiddl.system.locks import LockHeld, acquire, names_file
 
 LOCK = "mpiddl-lock"
 GRACE_PERIOD = 1.0  # seconds for which the holder may still be exiting
@@ -22,45 +17,26 @@ _locks: dict[str, int] = {}  # descriptors by folder, the most recently used las
 
 
 def lock(folder: str) -> None:
-    """Lock `folder` for this process; raise CheckpointError if another process holds it."""
+    """Lock `folder`; raise CheckpointError if another process holds it, or else any OSError."""
     path = Path(folder, LOCK)
     folder = os.path.realpath(folder)
-    with suppress(KeyError, OSError):
-        if os.path.samestat(os.fstat(_locks[folder]), path.stat()):  # else the folder was replaced
-            _locks[folder] = _locks.pop(folder)  # now the most recently used
-            return
+    if folder in _locks and names_file(path, _locks[folder]):  # else the folder was replaced
+        _locks[folder] = _locks.pop(folder)  # now the most recently used
+        return
 
     unlock(folder)
     if len(_locks) >= MAX_LOCKS:
         unlock(next(iter(_locks)))
 
-    with suppress(OSError):  # no locks here, or no permission, which saving reports
-        path.parent.mkdir(parents=True, exist_ok=True)
-        descriptor = os.open(remove_link(path), os.O_RDWR | os.O_CREAT, 0o666)
-        _locks[folder] = descriptor
-        if not _acquire(descriptor):
-            holder = os.read(descriptor, 200).decode(errors="replace")
-            unlock(folder)
-            raise CheckpointError(
-                f"{path.parent} is the checkpoint folder of a running job ({holder!r}): end that "
-                "job, or give each job its own folder. On NFSv3 a host that died keeps its lock: "
-                "if that host is down, or ps on it does not list that process, remove "
-                f"{path} and start again. The checkpoint is not affected"
-            )
-
-        os.ftruncate(descriptor, 0)
-        os.write(descriptor, f"process {os.getpid()} on {os.uname().nodename}".encode())
-
-
-def _acquire(descriptor: int) -> bool:
-    deadline = time.monotonic() + GRACE_PERIOD
-    while True:
-        with suppress(BlockingIOError):
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            return True
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.05)
+    try:
+        _locks[folder] = acquire(path, GRACE_PERIOD)
+    except LockHeld as holder:
+        raise CheckpointError(
+            f"{path.parent} is the checkpoint folder of a running job ({str(holder)!r}): end that "
+            "job, or give each job its own folder. On NFSv3 a host that died keeps its lock: "
+            "if that host is down, or ps on it does not list that process, remove "
+            f"{path} and start again. The checkpoint is not affected"
+        ) from None
 
 
 def unlock(folder: str) -> None:

@@ -1,7 +1,7 @@
 """Bring the checkpoints of earlier releases to today's layout, once, as they are read.
 
 A checkpoint has three parts, and each has its function: the settings in the manifest, the core's
-state and the training loop's. All releases so far wrote format 1, so a layout is known by its keys.
+state and the training loop's. Format 1 had many layouts, so these are known by their keys.
 PyTorch's state dicts hold the first two parts too; see pytorch/saving/migrate.py.
 """
 
@@ -12,7 +12,7 @@ from mpiddl.checkpoint.settings import DEFAULT_GAMMA
 from mpiddl.checkpoint.state import UNSAVED
 from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError
-from mpiddl.registry import split_unquoted
+from mpiddl.registry import QUOTED, split_unquoted
 from mpiddl.variant import ImpliedLocalAdam, Variant, has_local_adam
 
 # The settings hold hashes of the problem, in which a renamed class keeps its first name.
@@ -64,14 +64,35 @@ def hashed_name(cls: type) -> str | None:
     return HASHED_NAMES.get(f"{cls.__module__}.{cls.__qualname__}")
 
 
+def count_workers(settings: dict[str, Any]) -> int:
+    """Return the number of workers, which a manifest of format 1 or 2 lacks, from its `settings`.
+
+    The variant is not parsed, since that needs the plugins and graph files of the job.
+    """
+    architecture = re.sub(QUOTED, "", settings["variant"]).split(" / ")[1]
+    servers = re.search(r"[:,]servers=(\d+)", architecture)
+    return int(settings["number of ranks"]) - (int(servers[1]) if servers else 0)
+
+
 def upgrade_settings(
-    stored: dict[str, Any], ours: dict[str, Any], variant: Variant
+    stored: dict[str, Any], ours: dict[str, Any], variant: Variant, version: int
 ) -> dict[str, Any]:
-    """Return the `stored` settings for a job that has the settings `ours` and runs `variant`."""
+    """Return the `stored` settings for a job that has the settings `ours` and runs `variant`.
+
+    Only format `version` 1 has former spellings. In the others, just ``gamma=1`` is optional.
+    """
+    if version > 1:
+        is_same = _without_default_gamma(stored.get("variant")) == _without_default_gamma(variant)
+        return stored | {"variant": str(variant)} if is_same else stored
+
     upgraded = {name: ours[name] for name in ADDED_SETTINGS if name in ours} | stored
     if "variant" in stored:
         upgraded["variant"] = _corrected_variant(str(stored["variant"]), variant)
     return upgraded
+
+
+def _without_default_gamma(variant: object) -> list[str]:
+    return [DEFAULT_GAMMA.sub("", part) for part in split_unquoted(str(variant), " / ")]
 
 
 def _corrected_variant(stored: str, variant: Variant) -> str:

@@ -5,18 +5,18 @@ import re
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
-
-import numpy as np
+lazy from zipfile import ZipFile
 
 from mpiddl.arrays import Array
+from mpiddl.checkpoint.descriptors import DamagedCheckpoint, raise_if_shortage
 from mpiddl.checkpoint.folder import (
     LOOP_KEY,
     MODEL_FILE,
     REMEDY,
     CheckpointFolder,
-    DamagedCheckpoint,
     report_fallback,
 )
+from mpiddl.checkpoint.stored_arrays import ArchivedArray
 from mpiddl.checkpoint.worker_models import WorkerModels
 from mpiddl.errors import CheckpointError
 
@@ -42,7 +42,15 @@ def load_model(folder: str | os.PathLike[str], *, mean: bool | None = None) -> d
     CheckpointError
         If the needed files are missing or damaged, also in the earlier checkpoints that are kept.
     """
-    store = CheckpointFolder(folder)
+    try:
+        return _read_newest(CheckpointFolder(folder), mean)
+    except OSError as error:
+        raise_if_shortage(error)
+        raise
+
+
+def _read_newest(store: CheckpointFolder, mean: bool | None) -> dict[str, Array]:
+    """Return the result of `load_model` for the newest checkpoint that is intact."""
 
     def candidates() -> list[dict[str, Any]]:
         try:
@@ -60,7 +68,7 @@ def load_model(folder: str | os.PathLike[str], *, mean: bool | None = None) -> d
         for manifest in manifests:
             directory = store.directory(manifest["serial"])
             try:
-                model = _read_model(directory, manifest.get("settings"), mean)
+                model = _read_model(directory, manifest, mean)
             except DamagedCheckpoint as error:
                 cause = cause or str(error)
                 continue
@@ -70,15 +78,16 @@ def load_model(folder: str | os.PathLike[str], *, mean: bool | None = None) -> d
     raise CheckpointError(cause)
 
 
-def _read_model(
-    directory: Path, settings: dict[str, Any] | None, mean: bool | None
-) -> dict[str, Array]:
-    """Return the result of `load_model` for one state directory, with or without its `settings`."""
+def _read_model(directory: Path, manifest: dict[str, Any], mean: bool | None) -> dict[str, Array]:
+    """Return the result of `load_model` for one state directory; a lost `manifest` has a serial."""
+    settings = manifest.get("settings")
     path = directory / MODEL_FILE
     try:
-        with open(path, "rb") as file, np.load(file, allow_pickle=False) as archive:
-            model = dict(archive)  # verifies the CRC of each array
+        with ZipFile(path) as archive:  # np.load would confuse the names "w" and "w.npy"
+            names = (member.removesuffix(".npy") for member in archive.namelist())
+            model = {name: ArchivedArray(archive, name).read() for name in names}
     except Exception as error:  # damage surfaces as any error of the zip and header parsers
+        raise_if_shortage(error)
         raise DamagedCheckpoint(
             f"{path} is missing or damaged ({error}): restore it from a copy"
         ) from None
@@ -87,7 +96,7 @@ def _read_model(
 
     try:
         with ExitStack() as files:
-            count = _count_workers(settings) if settings else len([*directory.glob("rank-*.npz")])
+            count = manifest.get("workers") or len([*directory.glob("rank-*.npz")])
             workers = WorkerModels(directory, count, LOOP_KEY, files)
             if not (mean or workers.differ()):
                 return model
@@ -99,6 +108,7 @@ def _read_model(
     except CheckpointError:
         raise
     except Exception as error:
+        raise_if_shortage(error)
         if not mean and settings and _has_one_model(settings):
             return model
         raise DamagedCheckpoint(
@@ -107,16 +117,11 @@ def _read_model(
         ) from None
 
 
-# The variant is not parsed, since that needs the plugins and graph files of the job.
-
-
-def _count_workers(settings: dict[str, Any]) -> int:
-    servers = re.search(r"[:,]servers=(\d+)", settings["variant"])
-    return int(settings["number of ranks"]) - (int(servers[1]) if servers else 0)
-
-
 def _has_one_model(settings: dict[str, Any]) -> bool:
-    """Return whether the `settings` alone show that all workers have the same parameters."""
+    """Return whether the `settings` alone show that all workers have the same parameters.
+
+    The variant is not parsed, since that needs the plugins and graph files of the job.
+    """
     variant = str(settings.get("variant"))
     is_replicated = re.match(r"bsp / (allreduce|ps)\b", variant)
     may_lag = re.search(r"[:,](quorum|backup)=", variant)

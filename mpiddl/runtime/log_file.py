@@ -18,6 +18,7 @@ import os
 import warnings
 import weakref
 from bisect import bisect_left
+from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -57,7 +58,10 @@ class WorkerRecord(NamedTuple):
 
 
 class LogFile:
-    """Writes rows to `path`. A row replaces those from its step on, so a resumed run continues."""
+    """Writes rows to `path`. A row replaces those from its step on, so a resumed run continues.
+
+    Rows that meet a full disk wait in memory, and are written with a later row or on closing.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path.resolve()
@@ -70,7 +74,9 @@ class LogFile:
         self._sizes: list[int] = []  # of the file with 0, 1, ... rows
         self._next_step = 0  # after the last row of this run
         self._counters: dict[str, float | None] = {}  # of that row
-        self._failed = False
+        self._unwritten: deque[Mapping[str, float | None]] = deque()
+        self._earlier_run: bytes | None = None  # the file before this run's first row
+        self._has_warned = False
         try:
             self._open()
         except (OSError, ValueError) as error:
@@ -83,7 +89,7 @@ class LogFile:
             raise ValueError("it is not a regular file")
         self.path.parent.mkdir(parents=True, exist_ok=True)
         self._file = self.path.open("a+b", buffering=0)
-        self.close = weakref.finalize(self, self._file.close)
+        self._close_file = weakref.finalize(self, self._file.close)
 
         with self.path.open("rb") as file:
             header = file.readline(2 * len(HEADER))
@@ -92,7 +98,7 @@ class LogFile:
             if header and usual_columns not in (HEADER.rstrip(), FORMER_HEADER.rstrip()):
                 raise ValueError("it exists and is not a training log")
             self._columns = (header or HEADER).decode().rstrip().split(",")
-            self._sizes = [len(header) or self._file.write(HEADER)]
+            self._sizes = [len(header) or self._append(HEADER, 0)]
             for line in file if header else ():
                 step = line.partition(b",")[0]
                 if not line.endswith(b"\n") or not step.isdigit():  # a killed job's last row
@@ -141,6 +147,37 @@ class LogFile:
             self._write(row)
             self.close()
 
+    def flush(self) -> None:
+        """Write the rows that wait, as far as the disk has space."""
+        try:
+            while self._unwritten:
+                self._write_row(self._unwritten[0])
+                self._unwritten.popleft()
+        except OSError as error:  # a full disk must not end training
+            if not self._has_warned:
+                self._has_warned = True
+                message = f"cannot write to {self.path} ({error}): its rows wait until that works"
+                warnings.warn(message, stacklevel=1)
+
+    def close(self) -> None:
+        """Write the rows that wait, or warn that they are lost, and close the file."""
+        self.flush()
+        self._close_file()
+        if lost := len(self._unwritten):
+            self._unwritten.clear()
+            warnings.warn(f"the last {lost} rows are missing from {self.path}", stacklevel=1)
+
+    def restore_earlier_run(self) -> None:
+        """Put back the rows that the file had before this run, if any, and close it."""
+        self._unwritten.clear()
+        try:
+            if self._earlier_run and not self._file.closed:
+                self._append(self._earlier_run, 0)
+        except OSError as error:
+            warnings.warn(f"cannot restore the earlier rows of {self.path}: {error}", stacklevel=1)
+        finally:
+            self.close()
+
     def _shares_of(self, workers: Iterable[int]) -> dict[int, float]:
         """Return the weights of `workers`. One of weight 0 is left out: its loss may be NaN."""
         shares = {worker: self.shares[worker] if self.shares else 1 for worker in workers}
@@ -169,28 +206,39 @@ class LogFile:
         return columns | {"grad_norm2": norm2, "grad_variance": variance, "workers": len(shares)}
 
     def _write(self, row: Mapping[str, float | None]) -> None:
-        step = int(row["step"] or 0)
-        self._next_step = step + 1
-        rows = bisect_left(self._steps, step)
-        try:
-            if not rows and {*self._further_columns()} != {*self._columns} - {*COLUMNS}:
-                self._replace_header()
-            if EFFECTIVE_WORKERS in {*self._further_columns()} - {*self._columns}:
-                # The run has resumed a log of equal workers, whose only column for n is this one.
-                row = {**row, "workers": row.get(EFFECTIVE_WORKERS, row["workers"])}
+        self._next_step = int(row["step"] or 0) + 1
+        if not self._file.closed:
+            self._unwritten.append(row)
+            self.flush()
 
-            line = (",".join(_cell(row.get(name)) for name in self._columns) + "\n").encode()
-            if self._file.seek(0, os.SEEK_END) > self._sizes[rows]:
-                self._file.truncate(self._sizes[rows])
-            if self._file.write(line) != len(line):
-                raise OSError("the disk is full")
-        except OSError as error:  # a full disk must not end training
-            if not self._failed:
-                warnings.warn(f"rows are missing from {self.path}: {error}", stacklevel=1)
-            self._failed = True
-        else:
-            self._steps[rows:] = [step]
-            self._sizes[rows + 1 :] = [self._sizes[rows] + len(line)]
+    def _write_row(self, row: Mapping[str, float | None]) -> None:
+        """Write `row` in place of those from its step on. After an OSError, it can be repeated."""
+        if self._earlier_run is None:
+            self._file.seek(0)
+            self._earlier_run = self._file.read() if self._steps else b""
+
+        step = int(row["step"] or 0)
+        rows = bisect_left(self._steps, step)
+        del self._steps[rows:], self._sizes[rows + 1 :]
+        has_other_columns = {*self._further_columns()} != {*self._columns} - {*COLUMNS}
+        if not rows and (has_other_columns or not self._sizes[0]):
+            self._replace_header()
+        if EFFECTIVE_WORKERS in {*self._further_columns()} - {*self._columns}:
+            # The run has resumed a log of equal workers, whose only column for n is this one.
+            row = {**row, "workers": row.get(EFFECTIVE_WORKERS, row["workers"])}
+
+        line = (",".join(_cell(row.get(name)) for name in self._columns) + "\n").encode()
+        self._sizes.append(self._append(line, self._sizes[-1]))
+        self._steps.append(step)
+
+    def _append(self, lines: bytes, size: int) -> int:
+        """Write all of `lines` or nothing after the first `size` bytes; return the new size."""
+        if self._file.seek(0, os.SEEK_END) > size:
+            self._file.truncate(size)
+        if self._file.write(lines) != len(lines):
+            self._file.truncate(size)
+            raise OSError("the disk is full")
+        return size + len(lines)
 
     def _further_columns(self) -> list[str]:
         is_used = {SHARED_MODEL: self.has_shared_model, EFFECTIVE_WORKERS: len({*self.shares}) > 1}
@@ -198,11 +246,9 @@ class LogFile:
 
     def _replace_header(self) -> None:
         """Empty the file, and begin it with the columns of this run."""
-        columns = [*COLUMNS, *self._further_columns()]
-        self._file.truncate(0)
-        self._steps = []
-        self._sizes = [self._file.write((",".join(columns) + "\n").encode())]
-        self._columns = columns
+        self._columns = [*COLUMNS, *self._further_columns()]
+        self._sizes = [0]  # until the header is written
+        self._sizes = [self._append((",".join(self._columns) + "\n").encode(), 0)]
 
 
 def _effective_workers(shares: Mapping[int, float]) -> float:

@@ -174,6 +174,7 @@ class TrainingLog:
         if self.file is None:
             return
         with suppress(Exception):  # a device that has failed must not hide `error`
+            self.file.flush()
             has_finite_loss = all(map(math.isfinite, self._losses[-1:]))
             if isinstance(error, Diverged) or not has_finite_loss or has_nan_weights():
                 seconds = time.perf_counter() - self._started

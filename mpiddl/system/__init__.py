@@ -7,6 +7,7 @@ host_memory, malloc  a host's free memory; the tuning of glibc's malloc
 caching              a cache that is limited by memory
 inputs, validation   reading users' files; checking what they have typed
 saving, symlinks     writing files whole; links among them
+locks                keeping a second job out of a folder
 packages, extras     finding the project's other packages; the table of what the extras add
 lazy, signatures     submodules that load on first use; parameters without their annotations
 """

@@ -9,6 +9,7 @@ from torch import Tensor, nn
 from torch.utils.hooks import RemovableHandle
 
 from mpiddl.arrays import Array
+from mpiddl.checkpoint.folder import require_storable
 from mpiddl.comm.engine import Task
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.runtime.session import StrPath
@@ -55,6 +56,7 @@ class OptimizerExchange(ModelExchange):
         self._loaded_steps = self._comm.allgather(optimizer.param_groups[0].pop(STEPS_KEY, 0))[0]
         with self._arguments.raise_on_all_ranks():
             trainable = dict(zip(flat.layout.names, flat.parameters, strict=True))
+            require_storable(self.named.keys() | dict(self.model.named_buffers()).keys())
             require_available(trainable, optimizer, self.algorithm.is_like_ddp)
             if self.rank == 0 and (warning := self.script_check.at_start(optimizer.param_groups)):
                 warn_at_users_line(warning)

@@ -1,7 +1,7 @@
 """Bring the state dicts of earlier releases to today's layout, once, as they are loaded.
 
-Each function returns a new dict, since the loaded one is the script's. Only a rule's state has a
-format number. A model that was pickled whole names a hook; see rule_optimizer/__init__.py.
+Each function returns a new dict, since the loaded one is the script's. A state without a format
+number has format 1. A model that was pickled whole names a hook; see rule_optimizer/__init__.py.
 """
 
 import json
@@ -26,7 +26,7 @@ def upgrade_training_state(
     if "settings" not in saved:  # only a count of steps
         return saved
     stored = json.loads(saved["settings"])
-    settings = upgrade_settings(stored, ours, variant)
+    settings = upgrade_settings(stored, ours, variant, saved.get("format", 1))
     tree = json.loads(saved["tree"])
     if "core" in tree:
         tree["core"] = upgrade_core(tree["core"], stored, settings)

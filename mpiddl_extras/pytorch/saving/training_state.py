@@ -19,6 +19,7 @@ from torch.optim import Optimizer
 
 from mpiddl.arrays import on_host
 from mpiddl.checkpoint.collective import run_on_all_ranks
+from mpiddl.checkpoint.folder import VERSION
 from mpiddl.checkpoint.settings import settings_of
 from mpiddl.checkpoint.state import UNSAVED, Decoder, Encoder
 from mpiddl.checkpoint.stored_arrays import HostArray
@@ -128,6 +129,7 @@ class TrainingState:
                 tree[GUARD] = self.guard.state_dict()
 
         saved: dict[str, Any] = {
+            "format": VERSION,  # of checkpoints, whose settings and tree it has
             "steps": steps,
             "rank": core.comm.rank,
             "settings": json.dumps(self._current_settings()),

@@ -210,6 +210,31 @@ def failing(number):
     return call
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["run --only schedules", VARIANT_RATES, "rule sgd"])
+def test_a_run_locks_the_folder_that_it_creates(command, tmp_path, monkeypatch):
+    def try_to_enter(*_, **__):
+        (folder,) = Path("out").iterdir()
+        with pytest.raises(ConfigurationError, match="another run"), locked(folder):
+            pass
+        raise Started
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("bench.run.command.RunOutput", try_to_enter)
+    monkeypatch.setattr("bench.rates.of_variants.command.rank_pool", try_to_enter)
+    if command == "rule sgd":
+        monkeypatch.setattr(getmodule(extras.load("bench rule")), "Report", try_to_enter)
+    with single_process(), pytest.raises(Started):
+        cli.execute(command.split())
+    assert not [*Path("out").glob("*/.*")]
+
+
+def test_a_lock_that_fails_is_no_permission_to_go_on(tmp_path, monkeypatch):
+    monkeypatch.setattr("fcntl.flock", failing(errno.EIO))
+    with pytest.raises(ConfigurationError, match="cannot be written"):
+        accepts("run", tmp_path)
+
+
 def test_a_file_system_without_locks_refuses_nothing(tmp_path, monkeypatch):
     monkeypatch.setattr("fcntl.flock", failing(errno.ENOLCK))
     with locked(tmp_path):

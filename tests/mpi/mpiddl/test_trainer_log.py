@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import mpiddl
-from mpiddl.errors import ConfigurationError
+from mpiddl.errors import CheckpointError, ConfigurationError, PeerFailed
 from tests.launcher import wait_until
 from tests.logs import ends_diverged, exact_columns, read
 
@@ -132,6 +132,43 @@ def test_a_resumed_log_equals_an_uninterrupted_one(comm, folder, text, saved_at)
     whole["heterogeneity"][2] = np.nan  # it needs the row before
     for name in set(whole.dtype.names) - {"seconds"}:
         np.testing.assert_array_equal(resumed[name], whole[name], name)
+
+
+@pytest.mark.parametrize("text", ["bsp", "asp / gossip:ring"])
+@pytest.mark.parametrize("steps", [0, 1, 9], ids="{} steps first".format)
+def test_a_restart_that_autosave_refuses_leaves_the_earlier_log(comm, folder, text, steps):
+    path = folder / "log.csv"
+
+    def start(steps, saved="saved"):
+        with mpiddl.Trainer(np.ones(6), text, comm, log=path, log_every=1) as trainer:
+            train(trainer, steps)
+            trainer.autosave(folder / saved)
+            trainer.save(folder / saved)
+
+    start(20)
+    before = path.read_bytes()
+    for _ in range(2):
+        with pytest.raises((CheckpointError, PeerFailed), match="neither loaded"):
+            start(steps)
+        comm.allgather(None)
+        assert path.read_bytes() == before
+    start(5, "another")
+    assert read(path)["step"][-1] == 5
+
+
+def test_a_run_that_has_saved_keeps_its_log_if_a_second_folder_is_refused(comm, folder):
+    def start(steps, *folders):
+        with mpiddl.Trainer(np.ones(6), "bsp", comm, log=folder / "log.csv") as trainer:
+            train(trainer, steps)
+            for saved in folders:
+                trainer.autosave(folder / saved, every=1)
+                trainer.step(np.ones(6))
+
+    start(20, "first")
+    with pytest.raises((CheckpointError, PeerFailed), match="neither loaded"):
+        start(5, "second", "first")
+    comm.allgather(None)
+    assert read(folder / "log.csv")["step"][-1] < 20
 
 
 @pytest.mark.parametrize("text", ["bsp", "asp / gossip:ring"])

@@ -1,7 +1,10 @@
 """Simulated runs that save checkpoints, and ways to kill them or damage their files."""
 
+import json
+
 import numpy as np
 
+from mpiddl.checkpoint.folder import MANIFEST
 from mpiddl.comm.simulated import Network, Simulator
 from mpiddl.problems import problem
 from mpiddl.train import Run, rank_program
@@ -39,3 +42,11 @@ def flip(path):
     data = bytearray(path.read_bytes())
     data[len(data) // 2] ^= 1
     path.write_bytes(data)
+
+
+def as_format(version, folder):
+    """Give the checkpoint in `folder` the manifest of the format `version`."""
+    manifest = json.loads((folder / MANIFEST).read_text()) | {"version": version}
+    if version < 3:
+        manifest.pop("workers", None)
+    (folder / MANIFEST).write_text(json.dumps(manifest))

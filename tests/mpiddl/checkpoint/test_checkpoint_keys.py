@@ -33,6 +33,7 @@ from mpiddl.recipes import recipes
 from mpiddl.runtime.coordinator import Coordinator
 from mpiddl.system.extras import LIBRARY_PREFIXES
 from mpiddl.variant import Variant
+from tests.mpiddl.checkpoint.interrupted_runs import as_format
 from tests.mpiddl.checkpoint.released_checkpoints import ARCHIVE, RESUMED, SAVED, VARIANTS, WORKERS
 from tests.mpiddl.comm.test_ports import wait_for_both_ports
 
@@ -154,6 +155,7 @@ def test_a_corrected_recipe_continues_its_former_checkpoint(
 
     monkeypatch.setattr(Core, "close", keep_channel_and_close)
     saved = train(f"bsp / {former}", tmp_path, [SAVED, "save"])
+    as_format(1, tmp_path)
     assert np.array_equal(train(str(recipes.parse(recipe)), tmp_path, ["load"]), saved)
 
     before, after = channels
@@ -169,6 +171,7 @@ def test_ecd_psgd_continues_a_checkpoint_of_its_former_quantizer(bucket, tmp_pat
     former = f"bsp / ecd:ring / qsgd:127,bucket={bucket}"
     corrected = str(recipes["ecd_psgd"](bucket=bucket))
     saved = train(former, tmp_path, [SAVED, "save"])
+    as_format(1, tmp_path)
     assert np.array_equal(train(corrected, tmp_path, ["load"]), saved)
 
     expected = train(former, tmp_path, ["load", RESUMED])

@@ -1,9 +1,9 @@
 """The estimates of a training log against exact values, and its file."""
 
 import csv
-import errno
+import resource
 import warnings
-from unittest.mock import Mock
+from contextlib import contextmanager
 
 import numpy as np
 import pytest
@@ -141,10 +141,45 @@ def test_another_file_is_not_overwritten(tmp_path):
     assert path.read_text() == "step,loss\n1,2\n"
 
 
-def test_a_file_that_cannot_be_written_gives_one_warning(tmp_path):
+@contextmanager
+def disk_of(size):
+    """Let no file grow beyond `size` bytes, and collect the warnings."""
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size, limits[1]))
+    try:
+        with warnings.catch_warnings(record=True, action="always") as caught:
+            yield caught
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+
+
+@pytest.mark.parametrize("later", [[], [3]], ids=["on closing", "with a row"])
+@pytest.mark.parametrize("size", [0, 20, len(HEADER) + 20, len(HEADER) + 70])
+def test_rows_that_met_a_full_disk_are_written_later(size, later, tmp_path):
+    """The disk fills before or within the new header, or within a row."""
+
+    def content(path, size):
+        written(path, range(9))
+        log = SimulatedLog(path, np.zeros(2))
+        log.file.has_shared_model = True
+        with disk_of(size) as caught:
+            for step in 0, 1, 2, 1, 2:  # as after a load
+                log.add(step, np.eye(2), loss=step)
+        assert path.read_bytes()[-1:] in (b"", b"\n")
+        for step in later:
+            log.add(step, np.eye(2))
+        if not later:
+            log.file.close()
+        return path.read_bytes(), len(caught)
+
+    whole, _ = content(tmp_path / "control.csv", 10_000)
+    assert content(tmp_path / "log.csv", size) == (whole, 1)
+
+
+def test_rows_that_never_find_space_are_reported_on_closing(tmp_path):
     log = SimulatedLog(tmp_path / "log.csv", np.zeros(2))
-    log.file._file = Mock(seek=lambda *_: 0, write=Mock(side_effect=OSError(errno.ENOSPC, "full")))
-    with pytest.warns(UserWarning, match="rows are missing"):
-        log.add(0, np.eye(2))
-    with warnings.catch_warnings(action="error"):
-        log.add(1, np.eye(2))
+    with disk_of(len(HEADER)) as caught:
+        for step in range(3):
+            log.add(step, np.eye(2))
+        log.file.close()
+    assert "3 rows are missing" in str(caught[-1].message)

@@ -122,7 +122,7 @@ def _run(options: RuleOptions, until_saved: ExitStack) -> None:
         require_folder(comm, options.out, COMPARISON_FILES if experiment else ANALYSIS_FILES)
 
         console, _ = print_header(comm)
-        out = with_folder(comm, options, console).out
+        out = with_folder(comm, options, console, until_saved).out
         report = None
         if comm.rank == 0:
             report = Report(console, notices)
