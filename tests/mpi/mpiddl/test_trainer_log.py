@@ -156,6 +156,21 @@ def test_a_restart_that_autosave_refuses_leaves_the_earlier_log(comm, folder, te
     assert read(path)["step"][-1] == 5
 
 
+def test_a_refusal_leaves_the_earlier_log_if_rank_0_closes_without_a_step(comm, folder):
+    path = folder / "log.csv"
+    with mpiddl.Trainer(np.ones(6), "asp / ps", comm, log=path) as trainer:
+        train(trainer, 20)
+        trainer.save(folder / "saved")
+    before = path.read_bytes()
+
+    with mpiddl.Trainer(np.ones(6), "asp / ps", comm, log=path) as trainer:
+        with pytest.raises(CheckpointError, match="neither loaded") if comm.rank else nullcontext():
+            while comm.rank:
+                trainer.step(np.ones(6))
+                trainer.autosave(folder / "saved", every=5)
+    assert path.read_bytes() == before
+
+
 def test_a_run_that_has_saved_keeps_its_log_if_a_second_folder_is_refused(comm, folder):
     def start(steps, *folders):
         with mpiddl.Trainer(np.ones(6), "bsp", comm, log=folder / "log.csv") as trainer:
