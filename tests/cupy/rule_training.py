@@ -7,9 +7,11 @@ from mpiddl.comm.guard import guard
 from mpiddl.pytorch import RuleOptimizer
 from tests.cupy.emulator.pytorch import emulated_cuda
 from tests.cupy.mock_runtime import counts
+from tests.rule_streams import start_as_a_new_process
 
 
 def train(rule):
+    start_as_a_new_process()
     torch.manual_seed(0)
     model = nn.Sequential(nn.Linear(6, 8), nn.BatchNorm1d(8), nn.Tanh(), nn.Linear(8, 1))
     with RuleOptimizer(model, rule, 0.05) as optimizer:

@@ -6,8 +6,6 @@ its first forward pass, so it sees the scheduler's rate. Between rounds the para
 
 Start with optimizer.py, whose arguments are checked in arguments.py.
 rule_model.py shows the model to the rule as flat vectors, and rule_state.py saves the worker.
-seeds.py gives each optimizer of a model its own random draws. progress.py finds the model that an
-unfinished round has reached.
 modes.py keeps `no_grad` and `autocast` of the rule apart from the loop's. loop_warnings.py tells of
 loops that go wrong without an error, with the help of frozen.py.
 """

@@ -1,6 +1,7 @@
 """`RuleOptimizer`, and the hook by which a forward pass starts its round."""
 
 import warnings
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -21,11 +22,14 @@ from mpiddl.system.validation import require_integer, require_number
 from mpiddl_extras.pytorch.conversions import Unconverted
 from mpiddl_extras.pytorch.garbage import collect_earlier_models
 from mpiddl_extras.pytorch.internals import in_backward, in_ddp_forward
-from mpiddl_extras.pytorch.rule_optimizer import seeds
-from mpiddl_extras.pytorch.rule_optimizer.arguments import checked_rule
+from mpiddl_extras.pytorch.rule_optimizer.arguments import (
+    checked_rule,
+    compressor_option,
+    never_uses_default,
+    unused_compressor_error,
+)
 from mpiddl_extras.pytorch.rule_optimizer.loop_warnings import LoopWarnings
 from mpiddl_extras.pytorch.rule_optimizer.modes import TorchWorker
-from mpiddl_extras.pytorch.rule_optimizer.progress import LocalProgress
 from mpiddl_extras.pytorch.rule_optimizer.rule_model import (
     INSIDE_DDP,
     GradientOrigins,
@@ -49,6 +53,20 @@ WRONG_POINT = (
 
 # By the id of the model. The hook holds no optimizer, so a model can be copied and pickled.
 _optimizers: dict[int, RuleOptimizer] = {}
+_streams_taken = Counter[int]()  # by the seed, in this process
+_resumed_streams: set[int] = set()  # the seeds of those that state dicts have brought
+
+
+def _next_stream(seed: int) -> int:
+    """Return the seed of the next unused stream of random numbers. The first is `seed` itself."""
+    while True:
+        number = _streams_taken[seed]
+        _streams_taken[seed] += 1
+        if number == 0:
+            return seed
+        stream = int(np.random.SeedSequence([seed, number]).generate_state(1)[0])
+        if stream not in _resumed_streams:
+            return stream
 
 
 @torch.compiler.disable  # type: ignore[untyped-decorator]
@@ -93,8 +111,6 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
     - With `torch.compile`, pass the compiled model.
     - Tied parameters count once, frozen ones are left out, and sparse gradients become dense. For
       16-bit parameters the rule computes in float32. A GPU's gradients are copied to the host.
-    - A new optimizer for each round draws anew if its model has the last one's final weights. With
-      other weights it begins a new run, so pass a new `seed`.
     - ``diloco``, ``majority_vote`` and ``one_bit_adam`` step at ``scale * lr``, and require their
       option `scale`.
     - A `GradScaler`, a second parameter group, DDP, and writes to parameters within a round are
@@ -125,13 +141,19 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         `functools.partial`.
     lr : float
         The step size. A scheduler may change it; a round keeps the one with which it began.
-    graph, compressor : str
-        For calls of `worker.mix` and `worker.compress` that name none. A graph may be a matrix.
+    graph : str
+        For calls of `worker.mix` that name none. It may be a matrix.
+    compressor : str or None
+        For calls of `worker.compress` that name none; by default "topk:0.25". It also sets a rule's
+        option `compressor`. One that the rule does not use is refused: at once for a shipped rule,
+        and by `close` for your own.
     comm : mpi4py.MPI.Intracomm or None
         Defaults to COMM_WORLD.
     seed : int
-        Of the rule's coins, samples, delays and compressors; the same on all ranks. An optimizer
-        that continues the training of a model draws anew, also with the same seed.
+        Of the rule's coins, samples, delays and compressors; the same on all ranks. The k-th
+        optimizer with this seed in rank 0's process takes the seed's k-th stream, so each draws
+        anew. The first draws as `bench rule` does. A loaded state dict resumes its own stream,
+        which later optimizers skip.
     timeout : float or None
         Seconds of waiting for the other ranks, after which `Timeout` is raised.
 
@@ -158,7 +180,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         rule: RuleFunction | str,
         lr: float,
         graph: Array = "ring,gamma=0.5",
-        compressor: str = "topk:0.25",
+        compressor: str | None = None,
         comm: Any = None,
         seed: int = 0,
         *,
@@ -179,15 +201,21 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
             lr = float(require_number("lr", lr))
             seed = require_integer("seed", seed, 0)
             processes = WatchedProcesses(own_comm, timeout)
+        compressor_setting = f"compressor={checked.default_compressor}"
         self._settings = [
             f"the rule {checked.name}",
             f"graph={np.asarray(graph).tolist()}",
-            f"compressor={compressor}",
+            compressor_setting,
             f"seed={seed}",
             *self._model.describe(),
         ]
         checks.require_same("the arguments of RuleOptimizer", [f"lr={lr}", *self._settings])
         collect_earlier_models(flat.layout.size)
+
+        # A run must use a given compressor. One that has no effect need not match a state dict's.
+        self._must_compress = compressor not in (None, compressor_option(checked.function))
+        has_no_effect = compressor is None and never_uses_default(checked.function)
+        self._idle_settings = [compressor_setting] if has_no_effect else []
 
         # Start all workers at the same model.
         super().__init__(flat.parameters, {"lr": lr})
@@ -200,18 +228,16 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
             processes=processes,
         )
         weights = self._model.flattened(flat.parameters)
-        self._start = seeds.Start(model, weights, seed)
-        number = own_comm.allgather(self._start.number)[0]
-        self._seed = seeds.seed_of_draws(seed, number)
+        self._seed = own_comm.allgather(_next_stream(seed))[0]
         worker = self._new_worker(weights, seed=self._seed)
         self._session = RuleSession(own_comm, worker)
         self._initial_variables = digest_of_variables(checked.function)
         self._warnings = LoopWarnings(model, self._session)
         self._session.after_round = self._warnings.check_updates
-        self._progress = LocalProgress()
 
         self.steps = 0
         self._steps_in_round = 0
+        self._last_point: Array = None  # of the last gradient, if its round is unfinished
         self._sent_before = 0  # bytes of the runs that this one continues
         self._shows_mean = False
         self._began_in_forward = False  # of a round that has had no step yet
@@ -263,11 +289,15 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
             session.worker.reply = None
             session.sits_out = False
         else:
-            with self._progress.step(session.worker):
-                session.proceed()
+            session.proceed()
 
         self.steps += 1
-        self._steps_in_round = 0 if self._between_rounds else self._steps_in_round + 1
+        if self._between_rounds:
+            self._steps_in_round = 0
+            self._last_point = None
+        else:
+            self._steps_in_round += 1
+            self._last_point = self._model.flattened(self._model.flat.parameters)
         self._require_finite(self._shown, "model")
         self._model.show(self._shown)
         return loss
@@ -347,8 +377,11 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         session.rounds = saved["round"]
         session.sits_out = False
         self._seed = saved["seed"]
+        _resumed_streams.add(self._seed)
+        self._must_compress = False  # the saved run may have done so
         self.steps = saved["steps"]
         self._steps_in_round = 0
+        self._last_point = None
         self._began_in_forward = False
         self._sent_before += saved["bytes_sent"] - self.bytes_sent
 
@@ -370,9 +403,11 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
     def close(self) -> None:
         """Leave the workers' mean model on all ranks; collective.
 
-        A worker within a round contributes the point that its local steps have reached, but
-        `state.x` if its last step went uphill or back to an earlier point, as in SAM and SVRG.
-        Raises ConfigurationError if a rank has run out of data early. Later calls do nothing.
+        Between rounds, that is the mean of `state.x`. Within a round, it is the mean of the weights
+        at which the workers computed their last gradients. Those can be a probe, as in SAM.
+
+        Raises ConfigurationError if a rank has run out of data early, or if the rule has not used
+        the given `compressor`. The model holds the mean all the same. Later calls do nothing.
         """
         session = self._session
         if session.is_open:
@@ -386,15 +421,15 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         if is_current:
             self._take_writes()
         session.meet("close()")
-        own = self.steps, self._steps_in_round, self._warnings.may_have_moved()
-        steps, unfinished, moved = zip(*session.comm.allgather(own), strict=True)
+        worker = session.worker
+        has_compressed = worker.log.used_default_compressor
+        own = self.steps, self._steps_in_round, self._warnings.may_have_moved(), has_compressed
+        steps, unfinished, moved, compressed = zip(*session.comm.allgather(own), strict=True)
         if is_current:
-            is_ahead = self._steps_in_round and self._progress.is_at_iterate
-            reached = self._shown if is_ahead else session.worker.state.x
+            reached = self._last_point if self._steps_in_round else worker.state.x
             self._model.show_mean(np.asarray(reached), self.steps)
-            parameters = self._model.flat.parameters
-            self._model.note_common(parameters)
-            self._start.note_result(self._model.flattened(parameters))
+            self._model.note_common(self._model.flat.parameters)
+        self._last_point = None
         session.close()
 
         if len(set(steps)) > 1 and len(set(unfinished)) > 1:  # whole rounds may differ in steps
@@ -402,6 +437,8 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
                 f"rank {steps.index(min(steps))} ran out of data after {min(steps)} steps, and "
                 f"another took {max(steps)}: give all ranks equally many batches. {UNEQUAL_SHARDS}"
             )
+        if self._must_compress and session.rounds and not any(compressed):
+            raise unused_compressor_error(worker.rule)
         self._warnings.after_close(any(moved))
 
     def __enter__(self) -> Self:
@@ -452,8 +489,6 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
             return False
         self._take_writes()
         self._warnings.require_frozen()
-        if not self._session.rounds:
-            self._start.note_first_round(np.asarray(self._session.worker.state.x))
         self._session.start_round(self._lr)
         self._warnings.after_round_start()
 
@@ -539,7 +574,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         try:
             saved = upgrade_rule_state(state_dict["rule"])
             for theirs, ours in zip_longest(saved["settings"], self._saved_settings):
-                if theirs != ours:
+                if theirs != ours and ours not in self._idle_settings:
                     raise CheckpointError(f"it is for {theirs}, and this optimizer has {ours}")
             worker = self._new_worker(self._session.worker.state.x, seed=saved["seed"])
             load_worker(worker, saved["worker"])

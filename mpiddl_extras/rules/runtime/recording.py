@@ -250,6 +250,7 @@ class Worker:
     """What a rule can do besides linear arithmetic. `vars` has what the rule itself assigns."""
 
     __slots__ = ("__dict__", "_compressor", "_graph", "_n", "_recording")
+    SAMPLES_FUNCTIONS = True  # unlike a user's wrapper, on which the gallery runs too
 
     def __init__(self, recording: Recording, graph: Graphs, compressor: Compressors) -> None:
         self._n = recording.n

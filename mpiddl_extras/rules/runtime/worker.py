@@ -141,6 +141,7 @@ class WorkerLog:
     coins: defaultdict[int, list[bool]] = field(default_factory=lambda: defaultdict(list))
     samples: list[Array] = field(default_factory=list)  # masks (n,)
     compressors: set[str] = field(default_factory=set)
+    used_default_compressor: bool = False
     compressed: dict[int, dict[int, Array]] | None = None  # inputs by stream and round, if wanted
 
 
@@ -176,6 +177,8 @@ class WorkerMemory(NamedTuple):
 
 class Worker:
     """Worker `rank` of `n`. `wait` hands a call to the other workers, and returns its result."""
+
+    SAMPLES_FUNCTIONS = True  # unlike a user's wrapper, on which the gallery runs too
 
     def __init__(
         self,
@@ -370,6 +373,7 @@ class Worker:
             self.__log.compressed.setdefault(key.shard, {})[self.round] = array.flatten()
         message = self.__encode(compressor or self.__default_compressor, array.flatten(), key)
         self.__log.compressors.add(message.compressor)
+        self.__log.used_default_compressor |= compressor in ("", self.__default_compressor)
         self.__unsent.add(message)
         return result_for(v, message.decoded.reshape(array.shape), workload.x0)
 

@@ -187,7 +187,6 @@ class Simulation:
         return self.rng.random() < probability
 
     def sample(self, size, *vectors):
-        vectors = vectors[0]() if callable(vectors[0]) else vectors
         order = self.rng.random(self.x.shape).argsort(axis=0)
         return [v * (order < size) for v in vectors]
 

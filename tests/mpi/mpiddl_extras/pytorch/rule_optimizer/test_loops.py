@@ -1,6 +1,7 @@
 """Loops as people write them get the right model from `RuleOptimizer`, or one warning."""
 
 import copy
+import inspect
 import re
 import warnings
 from contextlib import contextmanager, nullcontext
@@ -12,9 +13,9 @@ import pytest
 
 import mpiddl
 from mpiddl import rules
-from mpiddl.errors import ConfigurationError, Diverged
+from mpiddl.errors import CheckpointError, ConfigurationError, Diverged
 from mpiddl_extras.rules.runtime import messages, unsent
-lazy from mpiddl_extras.pytorch.rule_optimizer import seeds
+from tests.rule_streams import start_as_a_new_process
 
 torch = pytest.importorskip("torch")
 nn = torch.nn
@@ -270,38 +271,46 @@ def drawing(kind, drawn):
 
 
 @pytest.mark.parametrize("kind", DRAWS)
-@pytest.mark.parametrize("between", ["nothing", "copy", "other phase"])
-def test_an_optimizer_that_continues_a_model_draws_anew(kind, between):
-    def run():
+@pytest.mark.parametrize("between", ["nothing", "changed copy", "new model"])
+def test_each_optimizer_draws_anew_and_a_script_repeats_its_draws(kind, between):
+    def script(other_seed):
+        start_as_a_new_process()
         model, drawn = Network(), []
-        for number in range(4):
-            if between == "copy":
-                model = copy.deepcopy(model)
-            model.head.requires_grad_(between != "other phase" or number % 2 == 0)
+        for _ in range(4):
+            if between == "changed copy":
+                model = copy.deepcopy(model).half().float()
+            elif between == "new model":
+                model = Network()
             trained(drawing(kind, drawn), steps=1, model=model)
+            if other_seed:
+                trained("sgd", steps=0, seed=other_seed)
         return drawn
 
-    drawn = run()
+    drawn = script(other_seed=None)
     assert len(set(drawn)) == 4
-    assert run() == drawn
+    assert script(other_seed=1) == drawn
 
 
-@pytest.mark.parametrize("kind", DRAWS)
-def test_new_models_that_are_loaded_after_their_optimizer_draw_anew(kind, monkeypatch):
-    monkeypatch.setattr(seeds, "_last", seeds._last)  # later tests start afresh
-    last, drawn = Network(seed=2), []
-    for _ in range(5):
-        model = Network(seed=1)
-        with RuleOptimizer(model, drawing(kind, drawn), LR, seed=7) as optimizer:
-            model.load_state_dict(last.state_dict())
-            take_steps(model, optimizer, 1)
-        last = model
-    assert len(set(drawn[1:])) == 4
+@pytest.mark.parametrize("busy_rank", [0, 1])
+def test_the_count_of_rank_0_chooses_the_draws(busy_rank, comm):
+    from mpi4py import MPI
+
+    start_as_a_new_process()
+    expected, drawn = [], []
+    for _ in range(2):
+        trained(drawing("coins", expected), steps=1)
+
+    start_as_a_new_process()
+    if comm.rank == busy_rank:
+        trained("sgd", steps=0, comm=MPI.COMM_SELF)
+    trained(drawing("coins", drawn), steps=1)
+    assert drawn == [expected[1 if busy_rank == 0 else 0]]
 
 
 @pytest.mark.filterwarnings("ignore:.*outside its state")
 @pytest.mark.parametrize("kind", DRAWS)
-def test_a_later_optimizer_of_a_model_resumes_with_its_draws(kind):
+def test_a_state_dict_resumes_its_draws_and_the_next_optimizer_has_others(kind):
+    start_as_a_new_process()
     model, drawn = Network(), []
     rule = drawing(kind, drawn)
     trained(rule, steps=1, model=model)
@@ -309,18 +318,21 @@ def test_a_later_optimizer_of_a_model_resumes_with_its_draws(kind):
         saved = optimizer.state_dict()
         take_steps(model, optimizer, 1)
 
+    start_as_a_new_process()
     model = Network()
     with RuleOptimizer(model, rule, LR) as optimizer:
         optimizer.load_state_dict(saved)
         optimizer.load_state_dict(optimizer.state_dict())
         take_steps(model, optimizer, 1)
-    assert drawn[0] != drawn[1] == drawn[2]
+    trained(rule, steps=1, model=model)
+    assert drawn[0] != drawn[1] == drawn[2] != drawn[3]
 
 
 def test_a_resumed_or_repeated_run_may_keep_its_seed():
+    start_as_a_new_process()
+    expected = trained("proxskip")
+    start_as_a_new_process()
     model = Network()
-    expected = trained("proxskip", model=model)
-    model.load_state_dict(Network().state_dict())
     with RuleOptimizer(model, "proxskip", LR) as optimizer:
         take_steps(model, optimizer, 2)
         saved = optimizer.state_dict()
@@ -328,6 +340,66 @@ def test_a_resumed_or_repeated_run_may_keep_its_seed():
         optimizer.load_state_dict(saved)
         take_steps(model, optimizer, 2)
     assert np.array_equal(weights(model), expected)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", rules.SHIPPED)
+def test_a_shipped_rule_uses_the_given_compressor_or_refuses_it_at_once(name):
+    function = rules.SHIPPED[name]
+    options = inspect.signature(function).parameters
+    rule = partial(function, **{key: 1 for key in ("scale", "warmup") if key in options})
+
+    def result(rule, **options):
+        start_as_a_new_process()
+        return trained(rule, steps=16, **options)
+
+    def own(worker, state, lr):
+        rule(worker, state, lr)
+
+    if "compressor" in options:
+        expected = result(partial(rule, compressor="fp16"))
+    else:
+        try:
+            expected = result(own, compressor="fp16")
+        except ConfigurationError:
+            with pytest.raises(ConfigurationError, match="no use of compressor"):
+                RuleOptimizer(Network(), rule, LR, compressor="fp16")
+            return
+    assert np.array_equal(result(rule, compressor="fp16"), expected)
+    assert not np.array_equal(result(rule), expected)
+
+
+def test_two_compressors_for_one_option_are_refused():
+    with pytest.raises(ConfigurationError, match="no use of compressor"):
+        trained(partial(rules.diana, compressor="sign"), steps=0, compressor="fp16")
+    expected = trained("diana", compressor="fp16")
+    for option in "fp16", "":
+        rule = partial(rules.diana, compressor=option)
+        assert np.array_equal(trained(rule, compressor="fp16"), expected)
+
+
+@pytest.mark.parametrize("own", ["", "sign"])
+def test_a_rule_of_your_own_may_use_the_compressor_late_and_on_one_rank(own):
+    def rule(worker, state, lr):
+        gradient = worker.grad(state.x)
+        if worker.round == 2 and worker.rank == 1:
+            gradient = worker.compress(gradient, own)
+        state.x -= lr * worker.mean(gradient)
+
+    model = Network()
+    with pytest.raises(ConfigurationError, match="no use of compressor") if own else nullcontext():
+        trained(rule, model=model, compressor="topk:0.25")
+    assert np.array_equal(weights(model), trained(rule))
+
+
+@pytest.mark.parametrize("rule", ["sgd", "diana", "ef21"])
+def test_a_state_dict_needs_its_compressor_only_if_that_had_an_effect(rule):
+    with RuleOptimizer(Network(), rule, LR) as optimizer:
+        saved = optimizer.state_dict()
+        settings = saved["rule"]["settings"]
+        settings[settings.index("compressor=topk:0.25")] = "compressor=sign"  # as 0.20.0 allowed
+        with pytest.raises(CheckpointError, match="sign") if rule == "ef21" else nullcontext():
+            optimizer.load_state_dict(saved)
 
 
 @pytest.mark.parametrize("is_personal", [True, False])
@@ -449,15 +521,37 @@ def stepping_on_the_state(worker, state, lr):
         state.x -= lr * worker.grad(state.x)
 
 
-@pytest.mark.parametrize("steps", [3, 8, 11])
-def test_closing_within_a_round_keeps_its_steps(steps):
+def stepping_on_layers(worker, state, lr):
+    for _ in range(8):
+        for x, g in zip(worker.layers(state.x), worker.layers(worker.grad(state.x)), strict=True):
+            x -= lr * g
+
+
+@pytest.mark.parametrize(("steps", "kept"), [(3, 2), (8, 8), (11, 10)])
+def test_closing_within_a_round_keeps_all_steps_but_the_last(steps, kept):
     model = Network()
     inner = torch.optim.SGD(model.parameters(), LR)
     with mpiddl.pytorch.DistributedOptimizer(model, inner, "local:8 / allreduce") as optimizer:
-        take_steps(model, optimizer, steps)
+        take_steps(model, optimizer, kept)
     assert trained("local_sgd", steps) == pytest.approx(weights(model), abs=1e-6)
     if steps <= 8:
-        assert trained(stepping_on_the_state, steps) == pytest.approx(weights(model), abs=1e-6)
+        for rule in stepping_on_the_state, stepping_on_layers:
+            assert trained(rule, steps) == pytest.approx(weights(model), abs=1e-6)
+
+
+def test_closing_within_a_round_averages_the_last_points_also_uphill(comm):
+    def uphill(worker, state, lr):
+        y = state.x
+        for _ in range(4):
+            y = y + lr * worker.grad(y)
+
+    model = Network()
+    with RuleOptimizer(model, uphill, LR) as optimizer:
+        take_steps(model, optimizer, 2)
+        points = comm.allgather(weights(model))
+        take_steps(model, optimizer, 1)
+    assert weights(model) == pytest.approx(np.mean(points, axis=0), abs=1e-6)
+    assert weights(model) != pytest.approx(weights(Network()), abs=1e-6)
 
 
 def with_snapshot(worker, state, lr):
@@ -475,7 +569,7 @@ def sharpness_aware(worker, state, lr):
 
 
 @pytest.mark.parametrize("rule", [with_snapshot, sharpness_aware])
-def test_closing_within_a_round_leaves_no_probed_point(rule):
+def test_closing_before_the_gradient_of_a_probe_leaves_the_last_model(rule):
     assert np.array_equal(trained(rule, steps=9), trained(rule, steps=8))
 
 

@@ -19,6 +19,7 @@ from mpiddl.rules import SHIPPED
 from mpiddl_extras.rules.runtime.execution import Processes, UserRule, run_directly
 from mpiddl_extras.rules.runtime.names import Graphs
 from mpiddl_extras.rules.runtime.worker import Workload
+from tests.rule_streams import start_as_a_new_process
 
 torch = pytest.importorskip("torch")
 nn = torch.nn
@@ -139,6 +140,7 @@ RULES = SHIPPED | {
 
 @pytest.mark.parametrize("name", RULES)
 def test_a_rule_equals_the_run_of_the_bench_and_resumes_bitwise(name, comm):
+    start_as_a_new_process()
     model = network(seed=comm.rank)
     with RuleOptimizer(model, RULES[name], LR, seed=3) as optimizer:
         halfway = train_until(model, optimizer, 3)

@@ -8,6 +8,7 @@ import pytest
 
 import mpiddl
 from mpiddl.comm.mpi import MPICommunicator
+from mpiddl.rules import SHIPPED
 from mpiddl.rules.gallery import scaffold_sampled
 from mpiddl_extras.rules.runtime.execution import Processes, UserRule, run_directly
 from mpiddl_extras.rules.runtime.names import Graphs
@@ -25,7 +26,7 @@ def run(function, n, comm=None):
         return [x + np.random.default_rng([rank, batch]).normal(size=4) for x in points]
 
     workload = Workload(n, np.ones(4), ((4,),), gradients)
-    rule = UserRule(function, Graphs(""), str)
+    rule = UserRule(function, Graphs("ring"), str, 4, default_compressor="topk:0.25")
     *_, last = islice(run_directly(rule, workload, 0.1, Processes(n, comm)), 5)
     return last, len(taken)
 
@@ -46,6 +47,43 @@ def test_one_drawn_rank_trains_as_in_the_simulation():
         assert sum(comm.allgather(batches)) == last.gradients == 20
         assert np.array_equal(last.models[0], simulated.models[comm.rank])
         assert last.bytes == simulated.bytes
+
+
+class WithMomentum:
+    """A wrapper of the worker whose gradients keep state."""
+
+    def __init__(self, worker, beta):
+        self.worker = worker
+        self.beta = beta
+        self.m = 0
+
+    def __getattr__(self, name):
+        return getattr(self.worker, name)
+
+    def grad(self, y):
+        self.m = self.beta * self.m + type(self.worker).grad(self.worker, y)
+        return self.m
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", SHIPPED)
+def test_a_shipped_rule_takes_a_gradient_that_keeps_state(name):
+    rule = SHIPPED[name]
+
+    def wrapped(worker, state, lr, beta=0.9):
+        rule(WithMomentum(worker, beta), state, lr)
+
+    def assigned(worker, state, lr):
+        worker.grad = WithMomentum(worker, 0.9).grad
+        rule(worker, state, lr)
+
+    def models(function):
+        return run(function, 2)[0].models
+
+    assert np.array_equal(models(wrapped), models(assigned))
+    assert np.array_equal(models(partial(wrapped, beta=0)), models(rule))
+    if "fed" in name:  # these take several gradients in a round
+        assert not np.array_equal(models(wrapped), models(rule))
 
 
 def test_a_write_on_the_drawn_rank_is_an_error_on_all():
