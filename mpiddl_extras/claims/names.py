@@ -26,7 +26,7 @@ from mpiddl_extras.rules.runs.lookup.matching import (
     keeps_model_whole,
     matching_theorem,
 )
-from mpiddl_extras.rules.runs.named import names_variant
+from mpiddl_extras.rules.runs.named import starts_like_variant
 from theory.communication.mixing import measured_lam
 from theory.curves.algorithm import Algorithm
 from theory.curves.coverage import UNCOVERED, NoTheorem
@@ -69,14 +69,14 @@ def method_named(name: str) -> NamedMethod:
         text = EQUAL_VARIANTS[bare_name]
 
     try:
-        if not names_variant(text):
+        if not starts_like_variant(text):
             raise NoTheorem(UNCOVERED)
         method = _method_of(variant_of(text)[0], is_bare_name=bool(bare_name))
         return method if is_recipe or bare_name not in recipes else _as_published(method, bare_name)
     except NoTheorem as error:
         reason = "" if str(error) == UNCOVERED else f" ({error})"
         remedy = ""
-        if bare_name or names_variant(text):
+        if bare_name or starts_like_variant(text):
             argument = shlex.quote(bare_name if bare_name and ":" not in name else name)
             remedy = (
                 f"`python -m mpiddl theory prove {argument}` tries to derive a bound and its order "

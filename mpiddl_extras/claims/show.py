@@ -11,14 +11,14 @@ from bench.predictions.table_rows import table_row
 from mpiddl.errors import ConfigurationError
 from mpiddl.recipes import recipes
 from mpiddl.rules import SHIPPED
-from mpiddl.variant import Variant
 from mpiddl_extras.claims import check_rate
 from mpiddl_extras.rules.runs.derived import variant_of
 from mpiddl_extras.rules.runs.lookup import theory_of
-from mpiddl_extras.rules.runs.lookup.matching import EQUAL_VARIANTS, described_algorithm
+from mpiddl_extras.rules.runs.lookup.matching import described_algorithm, equal_variant
 from mpiddl_extras.rules.runs.lookup.result import AlgorithmTheory
-from mpiddl_extras.rules.runs.named import names_variant
+from mpiddl_extras.rules.runs.named import names_rule, names_variant
 from mpiddl_extras.rules.runs.setting import WORKERS
+from mpiddl_extras.rules.runtime.names import ShippedRule
 from theory.__main__ import main as theory_command
 from theory.catalogue import THEOREMS
 from theory.curves.coverage import NoTheorem
@@ -88,10 +88,10 @@ def _show_claim(arguments: Namespace) -> None:
 
 def _row_of_variant(name: str, workers: int) -> str | None:
     """Return the row of the table of rates to which a rule, a recipe or a variant belongs."""
-    if name in SHIPPED and name not in EQUAL_VARIANTS:
-        return None
     try:
-        variant = Variant.parse(EQUAL_VARIANTS[name]) if name in SHIPPED else variant_of(name)[0]
+        variant = (
+            equal_variant(ShippedRule.parse(name)) if names_rule(name) else variant_of(name)[0]
+        )
         return table_row(described_algorithm(variant, workers))
     except ConfigurationError, NoTheorem:
         return None
@@ -111,7 +111,8 @@ def _show(arguments: Namespace) -> None:
     name = arguments.name
     width = Console().width
     is_recipe = names_variant(name) and recipes.resolve(name)
-    has_other_meaning = name in SHIPPED or name in THEOREMS or is_recipe
+    is_rule = names_rule(name) and name.partition(":")[0] in SHIPPED
+    has_other_meaning = is_rule or name in THEOREMS or is_recipe
 
     row = row_named(name)
     if row and not has_other_meaning:

@@ -118,8 +118,9 @@ def analyse_rule(
     ----------
     rule : callable or str
         A function `rule(worker, state, lr)`, or the name of one in `mpiddl.rules`.
-        `functools.partial` sets its options. A recipe or a variant string, such as "recipe:fedavg"
-        or "local:8 / gossip:ring", brings its own graph and compressor, and any step size in it.
+        `functools.partial` sets its options, and so does a name such as "fedavg:fraction=0.25". A
+        recipe or a variant string, such as "recipe:fedavg" or "local:8 / gossip:ring", brings its
+        own graph and compressor, and any step size in it.
     problem : str, path, tuple or Problem
         The name of a problem, a data file, the arrays (features, labels), or a problem such as a
         `TorchProblem`, which has its own workers and sharding.
@@ -223,7 +224,9 @@ def compare_rules(
     `runs`, and the metric at the end as `final_gap`. The costs are `steps_to_target`,
     `rounds_to_target`, `upload_to_target` and `bytes_to_target`; a target that is not reached costs
     infinity. Each has a 95 % interval, such as `steps_interval`, and the rules that tie, such as
-    `steps_ties`. `curves` has arrays by rule: step, rounds, upload, bytes, the metric as gap, and
+    `steps_ties`. A row that gossips on another graph than the setting's has `graph`.
+
+    `curves` has arrays by rule: step, rounds, upload, bytes, the metric as gap, and
     its band from low to high. There are also `verdict`, `target` and `setting`. `plot()` returns a
     Matplotlib figure, and `plot("upload")` one with that axis alone. `as_dict()` and `as_csv()`
     return what comparison.json and comparison.csv hold.
@@ -309,8 +312,7 @@ def compare_rules(
         weighting=weighting,
     )
     experiment = Experiment.of(rows, setting, problem_for, runs, Graphs(graph), compressor)
-    for rule, own_setting in zip(experiment.rules, experiment.settings, strict=True):
-        require_valid(rule, own_setting)
+    experiment.require_runnable()
 
     with Status("comparison") as status:
         status("choosing the target")

@@ -14,7 +14,7 @@ from mpiddl_extras.rules.prover.descent.theorem import DescentCertificate
 from mpiddl_extras.rules.prover.last_iterate.theorem import LastIterateCertificate
 from mpiddl_extras.rules.prover.theorem import Certificate
 
-FORMAT = 1
+FORMAT = 2
 MAX_CLAIMS = 16  # in a list; the search makes fewer, and each takes time to check
 MAX_DIGITS = 400  # of a numerator, and of a claim's common denominator; more only slow the check
 FRACTION = re.compile(rf"-?\d{{1,{MAX_DIGITS}}}(/[1-9]\d{{0,{MAX_DIGITS}}})?", re.ASCII)
@@ -64,8 +64,8 @@ def _descent_json(claim: DescentClaim) -> dict[str, Any]:
 
 def options_of(saved: object) -> dict[str, Any]:
     """Return the options of a saved certificate; RejectedError if it is none."""
-    if not isinstance(saved, dict) or saved.get("format") != FORMAT:
-        raise RejectedError(f"it is not a certificate of the format {FORMAT}")
+    if not isinstance(saved, dict) or saved.get("format") not in (1, FORMAT):
+        raise RejectedError(f"it is not a certificate of the format 1 or {FORMAT}")
     options = saved.get("options")
     if not isinstance(options, dict) or not isinstance(saved.get("rule"), str):
         raise RejectedError("it lacks its rule or its options")

@@ -90,6 +90,7 @@ USUAL_MIN_ROUNDS = 256  # as far as they fit EQUAL_ROUNDS_HORIZON
 MIN_ROUNDS = 16  # if even these do not, the properties need a larger budget
 MAX_OVERSHOOT = 2  # the factor by which whole rounds may lengthen the curve at full effort
 SAME_FLOOR = 1.5  # the factor within which a few runs from the start must end at that floor
+OUT_OF_TIME = "the budget ended before the curve was predicted"
 PROPERTY_LABELS = "largest step", "bias", "noise floor", "speed-up"
 
 
@@ -315,7 +316,10 @@ class _Study:
         """Add the curves and the properties, as far as the budget lasts."""
         evidence = self.evidence
         budget = evidence.budget
-        budget.attempt("curve", self._add_curves)
+        budget.attempt("curve", self._measure_curve)
+        if self.trace is not None and not evidence.not_predicted:
+            evidence.not_predicted = OUT_OF_TIME  # unless the prediction gets to its end
+            budget.attempt("prediction", partial(self._predict_curve, self.trace))
         if MIN_ROUNDS * self.gradients > EQUAL_ROUNDS_HORIZON * budget.multiple_of_default:
             budget.missed += PROPERTY_LABELS
             return
@@ -386,7 +390,7 @@ class _Study:
             runs.append(run_directly(self.rule, workload, lr))
         return (np.stack([run.models for run in ends], axis=1) for ends in zip(*runs, strict=True))
 
-    def _add_curves(self) -> None:
+    def _measure_curve(self) -> None:
         evidence = self.evidence
         # Rounds that are far longer than the steps that were asked for get fewer direct runs.
         share = min(1, MAX_OVERSHOOT * evidence.setting.steps / (self.rounds * self.gradients))
@@ -398,12 +402,16 @@ class _Study:
         runs = islice(self._runs(self.task, self.lr, counts), self.rounds)
         evidence.gaps = np.transpose([*map(self.task.gaps, runs)])
 
-        if self.trace is not None and not evidence.not_predicted:
-            try:
-                closure = Closure(self.trace.first_rounds, self.task)
-                evidence.predicted_gaps = np.array([closure.advance() for _ in range(self.rounds)])
-            except MemoryError:
-                evidence.not_predicted = "a round holds too many vectors at once for a prediction"
+    def _predict_curve(self, trace: Trace) -> None:
+        evidence = self.evidence
+        if evidence.gaps is None:  # there is nothing to compare it with
+            return
+        try:
+            closure = Closure(trace.first_rounds, self.task)
+            evidence.predicted_gaps = np.array([closure.advance() for _ in range(self.rounds)])
+            evidence.not_predicted = ""
+        except MemoryError:
+            evidence.not_predicted = "a round holds too many vectors at once for a prediction"
 
     def _add_limits(self) -> None:
         evidence = self.evidence

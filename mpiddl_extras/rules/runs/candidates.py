@@ -3,7 +3,6 @@
 import os
 from collections.abc import Collection, Iterable, Mapping
 from functools import partial
-from inspect import Parameter
 from itertools import product
 from math import prod
 from pathlib import Path
@@ -13,17 +12,17 @@ from numpy import isscalar
 
 from mpiddl.errors import ConfigurationError
 from mpiddl.rules import SHIPPED
-from mpiddl.system.signatures import signature
 from mpiddl.system.validation import (
     MAX_SIMULATED_RANKS,
     require_at_most,
     require_integer,
     require_number,
 )
-from mpiddl_extras.rules.runs.named import NamedRule, names_variant, require_own_parts
+from mpiddl_extras.rules.runs.named import NamedRule, names_rule, names_variant, require_own_parts
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
 from mpiddl_extras.rules.runtime.names import function_of as function_of
 from mpiddl_extras.rules.runtime.names import name_of as name_of
+from mpiddl_extras.rules.runtime.names import options_of as options_of
 from mpiddl_extras.rules.runtime.names import unknown_rule_message
 
 MAX_ROWS = 10_000  # of a comparison; each takes a second or more
@@ -57,6 +56,8 @@ def names_shipped_rule(file: Path | None) -> bool:
     name = str(file)
     if names_variant(name):
         return True
+    if names_rule(name) and ":" in name:
+        return True
     if name not in SHIPPED and name == file.stem and not os.path.lexists(file):
         raise ConfigurationError(f"no file has this name; {unknown_rule_message(name)}")
     return name in SHIPPED
@@ -72,16 +73,6 @@ def is_shipped(function: RuleFunction) -> bool:
 def _label(name: str, options: Mapping[str, object]) -> str:
     shown = [f"{option}={value!s}" for option, value in options.items() if isscalar(value)]
     return f"{name}({', '.join(shown)})" if shown else name
-
-
-def options_of(function: RuleFunction) -> dict[str, object]:
-    """Return the values of a rule's parameters that follow lr."""
-    try:
-        parameters = [*signature(function).parameters.values()][3:]
-    except TypeError, ValueError:  # it is no rule, which its first run will say
-        return {}
-    variadic = Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD
-    return {option.name: option.default for option in parameters if option.kind not in variadic}
 
 
 def _distinct(name: str, taken: Collection[str]) -> str:
@@ -154,7 +145,7 @@ def _check_sweep(
 def _with_name(candidate: Candidate, named: NamedRule) -> Candidate:
     """Return a row with what its name says: notes, and perhaps a step size."""
     require_own_parts([named], candidate.graph, candidate.compressor, are_typed=True)
-    if named.source and candidate.swept:
+    if (named.source or ":" in named.name) and candidate.swept:
         note = f"The sweep sets {', '.join(candidate.swept)} for {named.name}."
         named = named._replace(notes=(*named.notes, note))
     return candidate._replace(named=named, step_size=candidate.step_size or named.step_size)

@@ -33,7 +33,7 @@ from mpiddl.registry import unknown_message
 from mpiddl_extras.rules.runs import comparison
 from mpiddl_extras.rules.runs.candidates import Candidate
 from mpiddl_extras.rules.runs.choices import COST_UNITS, FULL_BATCH, RANKINGS, WEIGHTINGS
-from mpiddl_extras.rules.runs.loading import Graphs, make_rule
+from mpiddl_extras.rules.runs.loading import Graphs, make_rule, require_runnable
 from mpiddl_extras.rules.runs.scoring import Curves
 from mpiddl_extras.rules.runs.setting import Setting, usual_step_size
 from mpiddl_extras.rules.runtime.execution import UserRule
@@ -100,6 +100,11 @@ class Experiment:
     def setting(self) -> Setting:
         """The setting with the fewest workers. The others differ only in their number."""
         return min(self.settings, key=lambda setting: setting.problem.workers)
+
+    def require_runnable(self) -> None:
+        """Raise ConfigurationError if a rule fails, so that none is tuned in vain."""
+        for rule, setting, row in zip(self.rules, self.settings, self.candidates, strict=True):
+            require_runnable(rule, setting, row.step_size)
 
     def target_gap(self, target: float | None) -> float:
         """Return the gap that all rules are to reach, given the user's target if there is one."""

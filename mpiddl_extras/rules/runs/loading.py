@@ -30,6 +30,7 @@ from theory.curves.algorithm import Channel
 lazy from bench.predictions.translate import describe_channel
 
 SURVEY = Path(survey.__file__)
+SMALL_STEP = 1e-6  # times the usual step size; a rule that fails here too is at fault
 PREDICTED_COMPRESSORS = ("identity", "fp16", "qsgd", "randk", "topk", "sign")
 
 
@@ -80,6 +81,25 @@ def _require_step(rule: UserRule, setting: Setting) -> None:
             return
     cause = "takes no gradient" if assigns_model else "does not assign state.x"
     raise file_error(*rule.source, f"the rule {cause}; a helper's name starts with _", LANGUAGE)
+
+
+@np.errstate(all="ignore")
+def require_runnable(rule: UserRule, setting: Setting, step_size: float | None) -> None:
+    """Like `require_valid`, but also try later rounds. Without a `step_size`, any may do."""
+    require_valid(rule, setting)
+    steps = min(STEPS, setting.steps)
+
+    def run(lr: float) -> None:
+        for result in islice(run_directly(rule, setting.workload, lr), steps):
+            if result.gradients >= steps:
+                return
+
+    try:
+        run(step_size or setting.step_size)
+    except ConfigurationError:
+        if step_size:
+            raise
+        run(SMALL_STEP * setting.step_size)
 
 
 def rules_of(

@@ -11,10 +11,10 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.names.short_names import NAMED_VARIANTS
 from mpiddl.problems import Problem
 from mpiddl.recipes import recipes
-from mpiddl.registry import fold_name
+from mpiddl.registry import fold_name, split_arguments
 from mpiddl.rules import SHIPPED
 from mpiddl.variant import Variant
-from mpiddl.variant.spelling import part_position
+from mpiddl.variant.spelling import part_position, split
 from mpiddl_extras.rules.runs.choices import COMPRESSOR, GRAPH
 from mpiddl_extras.rules.runs.derived import (
     derived_rule,
@@ -23,7 +23,7 @@ from mpiddl_extras.rules.runs.derived import (
     variant_of,
 )
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
-from mpiddl_extras.rules.runtime.names import function_of
+from mpiddl_extras.rules.runtime.names import ShippedRule
 
 
 class NamedRule(NamedTuple):
@@ -31,7 +31,7 @@ class NamedRule(NamedTuple):
 
     name: str
     notes: tuple[str, ...]  # for the result
-    source: str = ""  # of a variant's rule; the next three are that variant's too
+    source: str = ""  # of a variant's rule; the graph and the compressor are that variant's too
     step_size: float | None = None  # if the name gives one
     graph: str = ""
     compressor: str = ""
@@ -39,7 +39,7 @@ class NamedRule(NamedTuple):
     @property
     def function(self) -> RuleFunction:
         """The rule itself."""
-        return function_from(self.source) if self.source else SHIPPED[self.name]
+        return function_from(self.source) if self.source else ShippedRule.parse(self.name).function
 
     def notes_at(self, step_size: float | None) -> tuple[str, ...]:
         """Return the notes of a result at the step size that an argument gives, if any."""
@@ -48,8 +48,27 @@ class NamedRule(NamedTuple):
         return self.notes
 
 
+def names_rule(text: str) -> bool:
+    """Return whether a text spells the name of a shipped rule, with or without options.
+
+    A part of a variant with its value, such as ``qsgd:4``, is a variant string.
+    """
+    name, _, arguments = text.partition(":")
+    if fold_name(name) not in map(fold_name, SHIPPED) or len(split(text)) > 1:
+        return False
+    if not arguments or part_position(name) is None:
+        return True
+    first_key, _ = next(split_arguments(arguments), ("", ""))
+    return bool(first_key)
+
+
 def names_variant(text: str) -> bool:
     """Return whether a text names a variant or starts like one, and spells no rule."""
+    return not names_rule(text) and starts_like_variant(text)
+
+
+def starts_like_variant(text: str) -> bool:
+    """Return whether a text may be a variant or a recipe, and is not just a rule's name."""
     if fold_name(text) in map(fold_name, SHIPPED) or text.endswith(".py"):
         return False
     prefix = re.split("[:/]", text)[0].strip()
@@ -60,9 +79,9 @@ def names_variant(text: str) -> bool:
 
 def shipped_name(name: str, graph: str, compressor: str) -> NamedRule:
     """Return a shipped rule, with a note if the recipe of its name differs."""
-    function_of(name)  # raises if it is unknown
-    note = shared_name_note(name, graph, compressor)
-    return NamedRule(name, (note,) if note else ())
+    rule = ShippedRule.parse(name)
+    note = shared_name_note(rule.name, graph, compressor)
+    return NamedRule(name, (note,) if note else (), step_size=rule.step_size)
 
 
 def training_hint(name: str) -> str:

@@ -423,6 +423,7 @@ def _describe(
 def _renewed(given: Mapping[str, Any], written: Mapping[str, Any]) -> dict[str, Any]:
     """Return a checked certificate as it was given, with the sentences that it really proves."""
     certificate = {key: written[key] for key in written if key in given}
+    certificate["format"] = given["format"]
     certificate["options"] = dict(given["options"])
 
     # Sentences are still true without the one on shards, and with "rate" for "contraction factor".

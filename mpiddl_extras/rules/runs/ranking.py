@@ -134,7 +134,10 @@ class RuleComparison:
             unswept = {name: options[name] for name in options if name not in row["swept"]}
             named = [*map(str, options.values())]
             sends = [f"sends {text}" for text in row["compressors"] if text not in named]
-            if parts := [*_assignments(unswept), *sends]:
+            graph = row.get("graph", "")
+            is_shown = graph in named or f"graph={graph}" in row["rule"]
+            mixes = [f"mixes on {graph}"] if graph and not is_shown else []
+            if parts := [*_assignments(unswept), *mixes, *sends]:
                 lines.append(f"{row['family']}: {', '.join(parts)}")
 
         lines += [note for row in self.rows for note in row.get("notes", ())]
@@ -265,7 +268,9 @@ def _result(candidate: Candidate, curves: Curves, target: float, metric: Metric)
     )
 
 
-def _row(result: Result, ties: Mapping[str, list[str]], metric: Metric) -> dict[str, Any]:
+def _row(
+    result: Result, ties: Mapping[str, list[str]], metric: Metric, graph: str
+) -> dict[str, Any]:
     candidate = result.candidate
     curves = result.curves
     row: dict[str, Any] = {"rule": candidate.name, "step_size": curves.step_size}
@@ -283,6 +288,9 @@ def _row(result: Result, ties: Mapping[str, list[str]], metric: Metric) -> dict[
         row["notes"] = [*candidate.named.notes]
     if candidate.named and candidate.named.graph:
         row["graph"] = candidate.named.graph
+    elif any(curves.graphs) or (curves.graphs and candidate.graph):  # not just the shared `graph`
+        names = {name or candidate.graph or graph for name in curves.graphs}
+        row["graph"] = " and ".join(sorted(names))
 
     return row | {
         "final_gap": float(metric.value(result.final_gap)),
@@ -293,7 +301,7 @@ def _row(result: Result, ties: Mapping[str, list[str]], metric: Metric) -> dict[
         "options": plain(options_of(candidate.function)),
         "swept": [*candidate.swept],
         "compressors": [*curves.compressors],
-        "gossips": curves.gossips,
+        "gossips": bool(curves.graphs),
     }
 
 
@@ -334,10 +342,15 @@ def rank(experiment: Experiment, tuned: Sequence[Curves], target: float) -> Rule
     rows = []
     for index, result in enumerate(results):
         tied_names = {key: names[matrix[index]].tolist() for key, matrix in ties.items()}
-        row = _row(result, tied_names, metric)
+        row = _row(result, tied_names, metric, experiment.graph)
         row["workers"] = experiment.settings[index].problem.workers
         row["best_of_rule"] = row["rule"] in best
         rows.append(row)
+
+    described = experiment.description()
+    gossiping = [row for row in rows if row["gossips"]]
+    if gossiping and all("graph" in row for row in gossiping):
+        described["graph"] = None
 
     shown_target = float(metric.value(target))
     note = (FINAL_NOTE if setting.rank_by == "final" else NOTE).format(
@@ -353,5 +366,5 @@ def rank(experiment: Experiment, tuned: Sequence[Curves], target: float) -> Rule
         target=shown_target,
         quantity=metric.label,
         curves={result.candidate.name: _mean_curve(result.curves, metric) for result in results},
-        setting=experiment.description(),
+        setting=described,
     )

@@ -18,7 +18,12 @@ from mpiddl.system.inputs.errors import escaped
 from mpiddl_extras.rules.analysis.quadratic import QuadraticTask
 from mpiddl_extras.rules.formulas.result import LEGEND, Formulas
 from mpiddl_extras.rules.runs import notebook
-from mpiddl_extras.rules.runs.analysis import PROPERTY_LABELS, Evidence, gather_evidence
+from mpiddl_extras.rules.runs.analysis import (
+    OUT_OF_TIME,
+    PROPERTY_LABELS,
+    Evidence,
+    gather_evidence,
+)
 from mpiddl_extras.rules.runs.budget import Budget
 from mpiddl_extras.rules.runs.curves import gap_plot
 from mpiddl_extras.rules.runs.judging import Property, judge
@@ -194,7 +199,7 @@ def analyse(
     proof = None
     # A proof covers varying delays, unlike a prediction. Too large data have no constants.
     is_only_stale = evidence.not_predicted.endswith(VARYING_DELAY) and bool(evidence.constants)
-    if proves and setting.task and (is_only_stale or not evidence.not_predicted):
+    if proves and setting.task and (is_only_stale or evidence.not_predicted in ("", OUT_OF_TIME)):
         prove = partial(prove_on_data, rule, setting.task, setting.step_size, curve)
         proof = budget.attempt("proof", prove)
 

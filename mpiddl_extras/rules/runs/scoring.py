@@ -69,7 +69,7 @@ class Curves(NamedTuple):
     final_models: Array = None  # (runs, d); None after coins or samples, which may agree by chance
     stays_apart: bool = False  # whether nothing brings the workers' models together
     compressors: tuple[str, ...] = ()  # of its messages
-    gossips: bool = False
+    graphs: tuple[str, ...] = ()  # on which it gossips; "" is the default
 
     def repeats(self, other: Curves) -> bool:
         """Return whether two direct runs show that nothing is random."""

@@ -27,7 +27,7 @@ from math import inf, isnan, nan
 from bench.output.numbers import size
 from mpiddl.system.inputs.errors import escaped
 from mpiddl_extras.rules.analysis.settling import NEGLIGIBLE_GAP, Outcome
-from mpiddl_extras.rules.runs.analysis import PROPERTY_LABELS, Evidence
+from mpiddl_extras.rules.runs.analysis import OUT_OF_TIME, PROPERTY_LABELS, Evidence
 from mpiddl_extras.rules.runs.checks import APART_GRADIENTS
 from mpiddl_extras.rules.runs.judging import Judgement, Scaling
 from mpiddl_extras.rules.runs.training import Training
@@ -57,13 +57,13 @@ def verdict(evidence: Evidence, judgement: Judgement, baseline: Training | None)
     findings += _faults(evidence, judgement)
 
     # What the analysis does not cover
-    if evidence.not_predicted and baseline is None:
+    if evidence.not_predicted not in ("", OUT_OF_TIME) and baseline is None:
         findings.append(f"measured only: {evidence.not_predicted}")
     if evidence.not_predicted.endswith(VARYING_DELAY):
         findings.append("other delays than those of these runs may be far worse")
     if missed := evidence.budget.missed:
         findings.append(
-            f"not measured within the budget of {evidence.budget.seconds:g} CPU seconds: "
+            f"not finished within the budget of {evidence.budget.seconds:g} CPU seconds: "
             f"{', '.join(dict.fromkeys(missed))} (allow more with --budget, or budget= in Python)"
         )
     return escaped("; ".join([*findings, *evidence.errors]))

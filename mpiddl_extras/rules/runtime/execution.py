@@ -490,6 +490,8 @@ def _combine(
         is_known = abs(call.weights.sum(axis=1) - 1).max() <= ROW_SUM_TOLERANCE
     if processes.meter and (not is_known or processes.meter.counts_equal):
         processes.meter.add_sum(envelopes, call.weights, _gradients(workers))
+        if call.kind == "mix":
+            processes.meter.graphs.add(call.graph)
     if is_known:
         return [call.value * n if call.kind == "sum" else call.value] * len(workers)
 

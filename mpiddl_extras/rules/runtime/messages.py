@@ -8,7 +8,8 @@ How a vector travels follows from its entries, however the rule has computed the
     mostly zeros                          as its other values and their positions, if that is less
     anything else                         dense
 
-A factor is sent too, unless all senders have the same.
+A factor is sent too, unless all senders have the same. A sum of vectors that the rule has not
+compressed travels dense wherever that costs less.
 """
 
 from collections.abc import Sequence
@@ -41,6 +42,7 @@ from mpiddl_extras.rules.runtime.unsent import (
 )
 
 FACTOR_TAG = 1
+FACTOR_BYTES = 8
 SPARSE = "threshold:0"  # the compressor that sends all nonzero entries exactly
 MIN_LARGE_BYTES = 1 << 20  # from here on, a sum's time depends on bandwidth and not on messages
 
@@ -55,6 +57,7 @@ class Envelope(NamedTuple):
     nbytes: int = 0  # of the payload
     factor: float = 1.0
     has_mean: bool = False
+    is_compressed: bool = False  # by the rule; any other payload is only a short form
 
     @property
     def dense_bytes(self) -> int:
@@ -123,7 +126,8 @@ def _encode_exactly(v: Array, nonzeros: int) -> tuple[float, Message | None]:
 
     if 2 * nonzeros < v.size:
         forms.append((1.0, encode(SPARSE, v, key)))
-    return min(forms, key=lambda form: form[1].payload.size) if forms else (1.0, None)
+    shorter = [form for form in forms if form[1].payload.size + FACTOR_BYTES < v.nbytes]
+    return min(shorter, key=lambda form: form[1].payload.size, default=(1.0, None))
 
 
 def pack(value: Array, unsent: UnsentMessages) -> tuple[Envelope | None, Message | None]:
@@ -133,11 +137,14 @@ def pack(value: Array, unsent: UnsentMessages) -> tuple[Envelope | None, Message
     if not nonzeros:
         return None, None
 
-    factor, message = unsent.pop_multiple(v) or _encode_exactly(v, nonzeros)
+    compressed = unsent.pop_multiple(v)
+    factor, message = compressed or _encode_exactly(v, nonzeros)
     if message is None:
         return Envelope(value.shape, value.dtype.str), None
 
     envelope = Envelope(value.shape, value.dtype.str, message.compressor, factor=factor)
+    if compressed and str(compressor_of(message.compressor)) not in ("identity", SPARSE):
+        envelope = envelope._replace(is_compressed=True)
     if message.payload is None:
         return envelope._replace(has_mean=True), message
     return envelope._replace(key=message.key, nbytes=message.payload.size), message
@@ -150,6 +157,12 @@ def has_one_factor(sent: Sequence[Envelope]) -> bool:
     return all(isclose(factor, factors[0], rel_tol=rounding) for factor in factors)
 
 
+def sizes_of(sent: Sequence[Envelope]) -> list[int]:
+    """Return the bytes that each vector takes on its way to one receiver, with any factor."""
+    factor = 0 if has_one_factor(sent) else FACTOR_BYTES
+    return [envelope.packed_bytes + (factor if envelope.key else 0) for envelope in sent]
+
+
 def route_of(envelopes: Sequence[Envelope | None], weights: Array) -> Route:
     """Return how the vectors of all workers get into a sum, of which at least one is not zero."""
     if weights is not None:
@@ -157,13 +170,14 @@ def route_of(envelopes: Sequence[Envelope | None], weights: Array) -> Route:
     sent = [envelope for envelope in envelopes if envelope]
     if all(envelope and envelope.has_mean for envelope in envelopes) and has_one_factor(sent):
         return Route.KNOWN
-    compressors = {envelope.compressor for envelope in sent if envelope.key}
-    if compressors != {SPARSE}:
-        return Route.DIRECT if compressors else Route.REDUCED
+    if any(envelope.key and envelope.is_compressed for envelope in sent):
+        return Route.DIRECT
+    if not any(envelope.key for envelope in sent):
+        return Route.REDUCED
 
-    # Gradients can be sparse by chance, which must not make their sum more expensive.
+    # A vector can have a short form by chance, which must not make the sum more expensive.
     n = len(envelopes)
-    direct_bytes = (n - 1) * sum(envelope.packed_bytes for envelope in sent)
+    direct_bytes = (n - 1) * sum(sizes_of(sent))
     reduced_bytes = (len(sent) + n - 2) * sent[0].dense_bytes
     return Route.DIRECT if direct_bytes < reduced_bytes else Route.REDUCED
 

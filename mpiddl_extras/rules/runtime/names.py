@@ -1,8 +1,11 @@
 """The rules and the graphs that names stand for."""
 
 import shlex
+from ast import literal_eval
 from dataclasses import dataclass, field
 from functools import partial
+from inspect import Parameter
+from typing import NamedTuple
 
 import numpy as np
 
@@ -12,12 +15,78 @@ from mpiddl.architecture.weights import check_mixing
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.names.short_names import NAMED_VARIANTS
-from mpiddl.registry import closest_name, unknown_message
+from mpiddl.registry import closest_name, fold_name, is_number, split_arguments, unknown_message
 from mpiddl.rules import SHIPPED
+from mpiddl.system.signatures import signature
+from mpiddl.system.validation import require_number
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
 lazy from mpiddl.names.mentions import mentions_of
 lazy from mpiddl.recipes import recipes
 lazy from mpiddl.recipes.ladder import RUNGS
+
+STEP_SIZE_KEYS = "", "lr", "rate"  # in a name, as in that of a recipe
+
+
+class ShippedRule(NamedTuple):
+    """What a text such as ``fedavg``, ``fedavg:fraction=0.25`` or ``fedavg:0.1`` says."""
+
+    name: str
+    options: dict[str, object]  # those that differ from their defaults
+    step_size: float | None
+
+    @classmethod
+    def parse(cls, text: str) -> ShippedRule:
+        """Raise ConfigurationError for an unknown rule, or an option that it does not take."""
+        name, _, arguments = text.partition(":")
+        if name not in SHIPPED or " / " in text:
+            raise ConfigurationError(unknown_rule_message(text))
+
+        defaults = options_of(SHIPPED[name])
+        given: dict[str, object] = {}
+        for key, typed in split_arguments(arguments):
+            key = "lr" if key in STEP_SIZE_KEYS else key
+            value = number_or_text(typed)
+            if key in given:
+                raise _option_error(text, f"{key} is given twice")
+            if key != "lr" and key not in defaults:
+                raise _option_error(text, f"the rule {name} has no option {key}")
+            if is_number(defaults.get(key, 0)) and not is_number(value):
+                raise _option_error(text, f"{key} must be a number")
+            given[key] = value
+
+        step_size = require_number("lr", given.pop("lr"), strict=True) if "lr" in given else None
+        options = {key: value for key, value in given.items() if value != defaults[key]}
+        return cls(name, options, step_size)
+
+    @property
+    def function(self) -> RuleFunction:
+        """The rule at these options."""
+        return partial(SHIPPED[self.name], **self.options) if self.options else SHIPPED[self.name]
+
+
+def _option_error(text: str, cause: str) -> ConfigurationError:
+    name = text.partition(":")[0]
+    options = ", ".join(["lr", *options_of(SHIPPED[name])])
+    recipe = f"; for the recipe, type {shlex.quote(f'recipe:{text}')}" if name in recipes else ""
+    return ConfigurationError(f"in {text!r}, {cause}. The rule takes {options}{recipe}")
+
+
+def number_or_text(text: str) -> object:
+    """Return the value of an option as it was typed: a literal of Python, or else the text."""
+    try:
+        return literal_eval(text)
+    except SyntaxError, ValueError:
+        return text
+
+
+def options_of(function: RuleFunction) -> dict[str, object]:
+    """Return the values of a rule's parameters that follow lr."""
+    try:
+        parameters = [*signature(function).parameters.values()][3:]
+    except TypeError, ValueError:  # it is no rule, which its first run will say
+        return {}
+    variadic = Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD
+    return {option.name: option.default for option in parameters if option.kind not in variadic}
 
 
 def function_of(rule: RuleFunction | str) -> RuleFunction:
@@ -28,13 +97,18 @@ def function_of(rule: RuleFunction | str) -> RuleFunction:
         raise ConfigurationError(
             f"expected a function rule(worker, state, lr) or the name of a rule, got {rule!r}"
         )
-    if rule not in SHIPPED:
-        raise ConfigurationError(unknown_rule_message(rule))
-    return SHIPPED[rule]
+    shipped = ShippedRule.parse(rule)
+    if shipped.step_size:
+        raise ConfigurationError(f"{rule!r} has a step size in its name: pass that as lr")
+    return shipped.function
 
 
 def unknown_rule_message(typed: str) -> str:
     """Return the error for a name of no rule: the closest rule, or the command that takes it."""
+    name = typed.partition(":")[0]
+    if "/" not in typed and fold_name(name) in map(fold_name, SHIPPED):
+        typed = name  # its options are not at fault
+
     commands = dict.fromkeys(["auto", *RUNGS], "launch")
     commands |= dict.fromkeys([*recipes, *NAMED_VARIANTS], "bench")
     closest = closest_name(typed, [*SHIPPED, *commands])
@@ -48,11 +122,6 @@ def unknown_rule_message(typed: str) -> str:
             )
 
     is_variant_string = "/" in typed
-    if not is_variant_string and (rule := typed.partition(":")[0]) in SHIPPED:
-        return (
-            f"the rule {rule} takes no options in its name: set them with functools.partial, or "
-            f"save and edit what `python -m mpiddl theory show {rule}` prints"
-        )
 
     rules = ", ".join(sorted(SHIPPED))
     if mentions := mentions_of(typed, closest, SHIPPED):

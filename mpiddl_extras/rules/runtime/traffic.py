@@ -16,8 +16,8 @@ the headers by which workers compare their calls are not counted.
 
 Of n workers, a dense mean takes 2 (n - 1) vectors, and a compressed one n (n - 1) payloads. `mix`
 takes one payload for each neighbour. A dense sum of m senders takes m + n - 2 vectors, since it
-reaches every worker. A server would move 2 m, so compare federated rules by `upload`. Where sparse
-vectors would cost more, their sum is dense, but `upload` still counts the short form.
+reaches every worker. A server would move 2 m, so compare federated rules by `upload`. Where signs
+or sparse vectors would cost more, their sum is dense, but `upload` still counts the short form.
 
 To send a result of `compress` in a later round, keep it in the state as an array of its own. A sum
 such as `h + worker.compress(v)` travels dense, so keep the mean of h in the state, as `ef21` does.
@@ -31,9 +31,9 @@ from typing import NamedTuple
 import numpy as np
 
 from mpiddl.arrays import Array
-from mpiddl_extras.rules.runtime.messages import SPARSE, Envelope, Route, has_one_factor, route_of
+from mpiddl_extras.rules.runtime.messages import SPARSE, Envelope, Route, route_of, sizes_of
 
-FACTOR_BYTES = 8
+SHORT_FORMS = {SPARSE: "nonzero entries", "signs": "signs", "terngrad": "signs"}
 
 
 class Traffic(NamedTuple):
@@ -50,7 +50,7 @@ class Traffic(NamedTuple):
 
 
 class Meter:
-    """Adds up the traffic of n workers, and notes their compressors and whether they gossip.
+    """Adds up the traffic of n workers, and notes their compressors and graphs.
 
     A vector that all workers hold is not sent. With `counts_equal` it is, for workers whose
     gradients are equal but who cannot know it.
@@ -60,7 +60,7 @@ class Meter:
         self.n = n
         self.counts_equal = counts_equal and n > 1
         self.compressors: set[str] = set()
-        self.gossips = False
+        self.graphs: set[str] = set()  # "" is the default
         self._traffic = Traffic()
         self._gradients: int | None = None  # when the current round of communication began
         self._has_mixed = False
@@ -68,9 +68,9 @@ class Meter:
     def add_sum(self, envelopes: Sequence[Envelope | None], weights: Array, gradients: int) -> None:
         """Count a call of mean, sum or mix, after the workers have taken `gradients` in all."""
         sent = {rank: envelope for rank, envelope in enumerate(envelopes) if envelope}
-        for text in {envelope.compressor for envelope in sent.values()}:
-            self.compressors.add("nonzero entries" if text == SPARSE else text)
-        self.gossips |= weights is not None
+        self.compressors |= {one.compressor for one in sent.values() if one.is_compressed}
+        if all(one.compressor in SHORT_FORMS and not one.is_compressed for one in sent.values()):
+            self.compressors |= {SHORT_FORMS[one.compressor] for one in sent.values()}
 
         route = route_of(envelopes, weights)
         if route is Route.KNOWN:
@@ -83,10 +83,8 @@ class Meter:
             self._add(upload, (len(sent) + self.n - 2) * dense, gradients)
             return
 
-        factor = 0 if has_one_factor([*sent.values()]) else FACTOR_BYTES
         payloads = np.zeros(self.n)
-        for rank, envelope in sent.items():
-            payloads[rank] = envelope.nbytes + factor if envelope.key else dense
+        payloads[[*sent]] = sizes_of([*sent.values()])
         receivers = np.full(self.n, self.n - 1)
         if weights is not None:
             receivers = np.count_nonzero(weights, axis=0) - (weights.diagonal() != 0)

@@ -106,6 +106,7 @@ MAX_CALLS = 20_000  # of a worker in one round; more are taken for an endless lo
 MAX_UNSENT = 256  # results of `compress` that a worker remembers, besides one for each layer
 MAX_UNSENT_BYTES = 1 << 20  # beyond this, only those outlast a round that the rule has kept
 CHOICES_STREAM = 1  # of random numbers, for coins and samples
+OWN_MATRIX = "its own matrix"  # the name of a graph that has none
 SAMPLE = "sample"  # the kind of call in which drawn workers tell the others their `Work`
 Gradients = Callable[[int, int, Sequence[Array]], Sequence[Array]]  # of rank, batch and points
 
@@ -160,6 +161,7 @@ class Call(NamedTuple):
     draws: tuple[tuple[str, float], ...] = ()
     value: Array = None
     weights: Array = None
+    graph: str = ""  # the name of the weights; empty for the default graph
     unsent: UnsentMessages | None = None
     task: Callable[[Communicator], Task[Array]] | None = None
     work: Work | None = None
@@ -343,7 +345,7 @@ class Worker:
         weights = self.__graph(graph, self.n)
         if weights.ndim == 3:
             weights = weights[self.round % len(weights)]
-        return self.__combine("mix", v, weights)
+        return self.__combine("mix", v, weights, graph if isinstance(graph, str) else OWN_MATRIX)
 
     def compress(self, v: Array, compressor: str = "") -> Array:
         """Return v as a receiver would decode it."""
@@ -413,13 +415,14 @@ class Worker:
         payload = channel.encode_message(defensive_copy(v, channel)).copy()
         return Message(text, message_key, channel.decompressed().copy(), payload)
 
-    def __combine(self, kind: str, v: Array, weights: Array = None) -> Array:
+    def __combine(self, kind: str, v: Array, weights: Array = None, graph: str = "") -> Array:
         self.__count_call(kind)
         array = as_array(v, self.__workload.x0, f"the argument of worker.{kind}")
         if array.ndim:
             self.__log.combined_entries += array.size
             self.__log.mixed_entries += array.size if kind == "mix" else 0
-        result = self.__collective(Call(kind, value=array, weights=weights, unsent=self.__unsent))
+        call = Call(kind, value=array, weights=weights, graph=graph, unsent=self.__unsent)
+        result = self.__collective(call)
         if result is None:  # all are zero, and this keeps it open whether v is a number or a vector
             return v * 0
         return result_for(v, result, self.__workload.x0)

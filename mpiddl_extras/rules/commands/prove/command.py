@@ -273,7 +273,8 @@ def _checked_proofs(
         recorded = {"losses": STRONGLY_CONVEX} | certificate["options"]
         options = checked_options(**{option: recorded.get(option) for option in OPTIONS} | given)
         name = proved_name(name, options["dimension"])
-        functions = rules.load(options, [name] if name in SHIPPED or names_variant(name) else [])
+        is_named = name.partition(":")[0] in SHIPPED or names_variant(name)
+        functions = rules.load(options, [name] if is_named else [])
 
         try:
             if name not in functions:

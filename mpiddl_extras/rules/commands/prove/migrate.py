@@ -1,12 +1,14 @@
 """The certificates of earlier releases, in today's spelling."""
 
+from contextlib import suppress
 from typing import Any
 
 from mpiddl.checkpoint.migrate import upgrade_ratios, upgrade_variant
+from mpiddl.errors import ConfigurationError
 from mpiddl.recipes import recipes
 from mpiddl.recipes.compressed import BUCKET
 from mpiddl_extras.rules.runs.derived import variant_of
-from mpiddl_extras.rules.runs.named import names_variant
+from mpiddl_extras.rules.runs.named import names_rule, names_variant
 
 
 def upgrade(certificate: dict[str, Any]) -> dict[str, Any]:
@@ -14,7 +16,12 @@ def upgrade(certificate: dict[str, Any]) -> dict[str, Any]:
     options = dict(certificate["options"])
     if isinstance(compressor := options.get("compressor"), str):
         options["compressor"] = upgrade_ratios(compressor)
-    return certificate | {"rule": upgrade_variant(certificate["rule"]), "options": options}
+    name = upgrade_variant(certificate["rule"])
+    if certificate["format"] == 1 and names_rule(name) and ":" in name:  # it then meant no rule
+        with suppress(ConfigurationError):  # whoever needs the rule reports that
+            variant, recipe = variant_of(name)
+            name = f"recipe:{recipe}" if recipe else str(variant)
+    return certificate | {"rule": name, "options": options}
 
 
 def proved_name(name: str, dimension: int) -> str:

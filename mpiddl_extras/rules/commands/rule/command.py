@@ -227,6 +227,7 @@ def _tune_all(
     out: Path | None,
 ) -> tuple[list[Curves], float]:
     """Return the tuned curves, which only rank 0 gets, and the gap of the target; collective."""
+    from_root(comm, experiment.require_runnable)
     gap = from_root(comm, partial(experiment.target_gap, target))
     from_root(comm, partial(require_used_sweep, experiment, gap))
     rules = experiment.rules
@@ -234,7 +235,7 @@ def _tune_all(
 
     def tune(rule: UserRule, _: Training | None) -> Curves:
         index = indices[rule.name]
-        require_valid(rule, experiment.settings[index])
+        require_valid(rule, experiment.settings[index])  # this rank learns about its state
         with Status("comparison", overwrites=comm.rank == 0) as status:
             return experiment.tuned_curves(index, gap, status)
 

@@ -2,7 +2,6 @@
 
 import argparse
 from argparse import ArgumentParser as Parser
-from ast import literal_eval
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -33,6 +32,7 @@ from mpiddl_extras.rules.runs.choices import (
     RANKINGS,
     WEIGHTINGS,
 )
+lazy from mpiddl_extras.rules.runtime.names import number_or_text
 
 
 @dataclass(frozen=True)
@@ -157,14 +157,7 @@ def _swept_option(text: str) -> tuple[str, list[object]]:
     name, _, values = text.partition("=")
     if not all(items := parse_names(values)):
         raise argparse.ArgumentTypeError(f"expected values as in period=1,4,16; got {text!r}")
-    return name.strip(), [*map(_number_or_text, items)]
-
-
-def _number_or_text(text: str) -> object:
-    try:
-        return literal_eval(text)
-    except SyntaxError, ValueError:
-        return text
+    return name.strip(), [*map(number_or_text, items)]
 
 
 def _batch(text: str) -> int | str:

@@ -13,6 +13,7 @@ from mpiddl.optim.rates import Decay, Rate
 from mpiddl.problems import problem
 from mpiddl.variant import Variant
 from mpiddl_extras.rules.runs.derived.simulation import SIZE
+from mpiddl_extras.rules.runtime.names import ShippedRule, options_of
 from theory.catalogue import THEOREMS
 from theory.common.choices import FULL_FEEDBACK
 from theory.curves.algorithm import Algorithm
@@ -40,6 +41,12 @@ EQUAL_VARIANTS = {
     "error_feedback": "bsp / allreduce / ef+topk:0.25",
     "ef21": "bsp / allreduce / diff+topk:0.25",
     "choco": "bsp / gossip:ring,gamma=0.25 / diff+topk:0.25",
+}
+AT_OTHER_OPTIONS = {
+    "momentum": "bsp / allreduce / identity / whole / momentum:0.1,beta={beta}",
+    "delayed_sgd": "ssp:{delay} / allreduce",
+    "local_sgd": "local:{period}",
+    "easgd": "local:{period} / easgd:{beta}",
 }
 STATELESS = {"terngrad"}  # it lacks a reference recursion only for the sake of terngrad:shared
 # Theorems whose recursion is a special case of that of another.
@@ -98,6 +105,17 @@ def _decay_of_synchronous_sgd(variant: Variant, algorithm: Algorithm) -> dict[st
 def keeps_model_whole(variant: Variant, algorithm: Algorithm) -> bool:
     """Return whether there is one block. Any schedule but `whole` may cut a larger model."""
     return len(algorithm.blocks) == 1 and str(variant.schedule) == "whole"
+
+
+def equal_variant(rule: ShippedRule) -> Variant:
+    """Return the variant as which a rule runs at lr = 0.1; NoTheorem if none is known."""
+    if rule.name not in EQUAL_VARIANTS:
+        raise NoTheorem("none of the catalogue is known to cover this rule")
+    if not rule.options:
+        return Variant.parse(EQUAL_VARIANTS[rule.name])
+    if rule.name not in AT_OTHER_OPTIONS:
+        raise NoTheorem("this rule is matched with the catalogue only at its default options")
+    return Variant.parse(AT_OTHER_OPTIONS[rule.name].format_map(options_of(rule.function)))
 
 
 def described_algorithm(variant: Variant, workers: int) -> Algorithm:

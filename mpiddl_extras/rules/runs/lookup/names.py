@@ -20,19 +20,20 @@ from mpiddl_extras.rules.runs.derived import NoRuleError, derived_rule, variant_
 from mpiddl_extras.rules.runs.derived.writing import SHAPES
 from mpiddl_extras.rules.runs.lookup.asynchrony import arrival_order_lines, central_orders
 from mpiddl_extras.rules.runs.lookup.matching import (
-    EQUAL_VARIANTS,
     described_algorithm,
+    equal_variant,
     keeps_model_whole,
     matching_theorem,
 )
 from mpiddl_extras.rules.runs.lookup.result import AlgorithmTheory
 from mpiddl_extras.rules.runs.named import (
     is_written_out,
+    names_rule,
     names_variant,
     shipped_name,
     training_hint,
 )
-from mpiddl_extras.rules.runtime.names import unknown_rule_message
+from mpiddl_extras.rules.runtime.names import ShippedRule
 from theory.catalogue import THEOREMS
 from theory.curves.coverage import UNCOVERED, NoTheorem
 from theory.curves.guarantees import select_for_any_order
@@ -51,7 +52,7 @@ def look_up(name: str, workers: int) -> AlgorithmTheory:
     workers = require_integer("workers", workers, 1)
     require_at_most(workers, MAX_WORKERS, "workers", "put a larger n into the bound itself")
     require_known(name)
-    if name in SHIPPED:
+    if name in SHIPPED or (names_rule(name) and name not in THEOREMS):
         return _of_shipped_rule(name, workers)
     if name not in THEOREMS:
         return _of_variant(name, workers)
@@ -72,8 +73,9 @@ def require_known(name: str) -> None:
         raise ConfigurationError(
             f"expected a name; for a file, use `python -m mpiddl theory prove {shlex.quote(name)}`"
         )
-    if name.partition(":")[0] in SHIPPED:
-        raise ConfigurationError(unknown_rule_message(name))
+    if names_rule(name) and ":" in name:
+        ShippedRule.parse(name)
+        return
 
     closest = closest_name(name, [*SHIPPED, *recipes, *THEOREMS])
     mentions = mentions_of(name, closest, SHIPPED)
@@ -104,23 +106,31 @@ def _of_variant(name: str, workers: int) -> AlgorithmTheory:
 
 def _of_shipped_rule(name: str, workers: int) -> AlgorithmTheory:
     notes = shipped_name(name, GRAPH, COMPRESSOR).notes
-    found = AlgorithmTheory(name, notes, rule=_source_with_imports(name))
-    if name not in EQUAL_VARIANTS:
-        return replace(found, why_no_theorem="none of the catalogue is known to cover this rule")
+    rule = ShippedRule.parse(name)
+    found = AlgorithmTheory(name, notes, rule=_source_with_imports(rule))
+    try:
+        variant = equal_variant(rule)
+    except NoTheorem as reason:
+        return replace(found, why_no_theorem=str(reason))
 
-    variant = Variant.parse(EQUAL_VARIANTS[name])
-    note = f"At its defaults and lr = 0.1, the rule {name} runs as {variant}."
+    options = "these options" if rule.options else "its defaults"
+    note = f"At {options} and lr = 0.1, the rule {rule.name} runs as {variant}."
     return _with_theorem(replace(found, notes=(*notes, note)), variant, workers)
 
 
-def _source_with_imports(name: str) -> str:
+def _source_with_imports(rule: ShippedRule) -> str:
     """Return a file that defines a shipped rule, and imports what that uses of its module."""
-    function = SHIPPED[name]
+    function = SHIPPED[rule.name]
     source = inspect.getsource(function)
     used = {node.id for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Name)}
     if helpers := sorted(used & function.__globals__.keys()):
-        return f"from {function.__module__} import {', '.join(helpers)}\n\n{source}"
-    return source
+        source = f"from {function.__module__} import {', '.join(helpers)}\n\n{source}"
+    if not rule.options:
+        return source
+
+    options = ", ".join(f"{key}={value!r}" for key, value in rule.options.items())
+    binding = f"{rule.name} = partial({rule.name}, {options})"
+    return f"from functools import partial\n\n{source}\n{binding}\n"
 
 
 def _explained(reason: str, variant: Variant) -> str:

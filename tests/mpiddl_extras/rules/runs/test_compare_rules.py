@@ -1,6 +1,8 @@
 """`compare_rules` is fair: each rule is tuned, all see the same batches, and noise makes a tie."""
 
 import json
+import subprocess
+import sys
 from functools import cache, partial
 from math import inf
 from types import SimpleNamespace
@@ -279,3 +281,63 @@ def test_a_rule_that_fails_with_a_chosen_compressor_is_told_the_options_that_it_
     assert "another alpha" in short(sweep=strong).verdict
     assert "another alpha" not in short(sweep=strong | {"alpha": [0.1]}).verdict
     assert "alpha" not in short(sweep={"lr": [0.1]}).verdict
+
+
+def gossip(worker, state, lr, graphs=("",)):
+    for graph in graphs:
+        state.x = worker.mix(state.x - lr * worker.grad(state.x), graph)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("graphs", "named"),
+    [
+        ([""], None),
+        (["star"], "star"),
+        ([np.full((4, 4), 0.25)], "its own matrix"),
+        (["star", ""], "ring,gamma=0.5 and star"),
+    ],
+)
+def test_a_report_names_the_graphs_that_were_used(graphs, named):
+    def mine(worker, state, lr):
+        gossip(worker, state, lr, graphs)
+
+    found = compared([mine], sweep={"lr": [0.1]}, workers=4, steps=4, rank_by="final")
+    text = " ".join(found.setting_lines())
+    assert found.rows[0].get("graph") == named
+    assert (f"mixes on {named}" in text) == bool(named)
+    assert ("graph=ring" in text) == (found.setting["graph"] is not None) == (not named)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("by_command", [False, True])
+def test_a_rule_that_fails_in_a_later_round_is_refused_before_any_tuning(
+    by_command, monkeypatch, tmp_path
+):
+    source = (
+        "def late(worker, state, lr):\n"
+        "    state.x -= lr * worker.grad(state.x)\n"
+        "    if worker.round % 4 == 3:\n"
+        "        state.x = worker.mix(state.x)\n"
+    )
+    if by_command:
+        (tmp_path / "late.py").write_text(source)
+        script = (
+            "import runpy\n"
+            "from mpiddl_extras.rules.runs import comparison\n"
+            "comparison._tune = None\n"
+            "runpy.run_module('mpiddl', run_name='__main__')"
+        )
+        options = "--against sgd --sharding dirichlet:0.5 --weighting average --workers 4".split()
+        arguments = ["bench", "rule", tmp_path / "late.py", *options, "--out", tmp_path / "out"]
+        job = subprocess.run([sys.executable, "-c", script, *arguments], capture_output=True)
+        assert job.returncode == 2
+        assert b"weighting average" in b" ".join(job.stderr.split())
+    else:
+        variables = {}
+        exec(source, variables)
+        monkeypatch.setattr(comparison, "_tune", None)
+        with pytest.raises(mpiddl.ConfigurationError, match="weighting average"):
+            mpiddl.compare_rules(
+                ["sgd", variables["late"]], sharding="dirichlet:0.5", weighting="average"
+            )

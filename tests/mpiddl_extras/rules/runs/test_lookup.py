@@ -176,7 +176,7 @@ def test_each_rule_equals_the_variant_whose_theorem_it_gets():
 
 @slow
 def test_formulas_take_values_by_name():
-    found = theory_of("fedavg:period=8")
+    found = theory_of("recipe:fedavg:period=8")
     values = found.values | {"L": 1, "Delta": 1, "sigma2": 2, "zeta2": 3, "T": 800, "gam": 0.01}
     for formula in found.bound, found.theorem.formula:
         assert float(formula.subs(values)) == pytest.approx(found.theorem.at(**values))
@@ -303,7 +303,7 @@ def test_the_lesson_quotes_the_command(show):
     [
         ("bsp-nonconvx", 4, "bsp-nonconvex"),
         ("slowmo:perid=2", 4, "period"),
-        ("scaffold:period=2", 4, "scaffold takes no options in its name"),
+        ("scaffold:perid=2", 4, "no option perid"),
         ("my rule.py", 4, "theory prove 'my rule.py'"),
         ("sgd", 0, "at least 1"),
         (print, 4, "expected a name"),

@@ -103,6 +103,24 @@ def test_what_does_not_fit_the_budget_is_named_and_not_judged(monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("last_stage", ["curve", "prediction"])
+def test_a_prediction_that_the_budget_ends_has_its_reason(last_stage, monkeypatch):
+    attempt = budget.Budget.attempt
+
+    def ending(self, stage, work):
+        if stage == last_stage:
+            self._deadline = 0
+        return attempt(self, stage, work)
+
+    monkeypatch.setattr(budget.Budget, "attempt", ending)
+    result = analysed(survey.sgd, workers=2, steps=2)
+    assert "budget" in result.not_predicted
+    assert "prediction" in result.not_measured
+    is_measured = np.isfinite(result.curve["measured_gap"]).all()
+    assert is_measured == (last_stage == "prediction") == ("curve" not in result.not_measured)
+
+
+@pytest.mark.slow
 def test_a_spent_budget_still_gives_the_run():
     result = analysed(survey.sgd, budget=1e-6)
     assert {"curve", "largest step", "bias"} < set(result.not_measured)

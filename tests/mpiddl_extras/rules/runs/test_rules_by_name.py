@@ -136,7 +136,7 @@ def test_an_advised_command_has_the_whole_name():
 
 
 def test_a_comparison_takes_variants_beside_rules():
-    names = ["local_sgd", "fedavg:0.1,period=8", "d_psgd:0.1"]
+    names = ["local_sgd", "recipe:fedavg:0.1,period=8", "recipe:d_psgd:0.1"]
     comparison = mpiddl.compare_rules(names, sweep={"local_sgd.lr": [0.1]}, steps=16, runs=4)
     rule, recipe, _ = comparison.rows
     assert recipe["final_gap"] == pytest.approx(rule["final_gap"], rel=1e-9)
@@ -158,7 +158,7 @@ def test_a_certificate_holds_for_its_variant_and_the_saved_source_alone(tmp_path
     path.write_text(json.dumps(certificate | {"rule": "d_psgd"}))
     assert prove([str(source), "--check", str(path)]) == 0
 
-    path.write_text(json.dumps(certificate | {"rule": "d_psgd:graph=path"}))
+    path.write_text(json.dumps(certificate | {"rule": "recipe:d_psgd:graph=path"}))
     assert prove(["--check", str(path)]) == 1
     assert "rejected" in capsys.readouterr().out
 

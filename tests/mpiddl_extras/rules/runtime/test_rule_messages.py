@@ -47,6 +47,40 @@ def test_a_sparse_vector_arrives_exactly_and_never_costs_more_than_a_dense_one(k
         assert result.traffic.upload == DENSE
 
 
+@pytest.mark.parametrize("n", [2, 8])
+@pytest.mark.parametrize("zeros", [0, 0.5, 0.99])
+def test_one_vector_of_signs_does_not_make_a_dense_sum_more_expensive(zeros, n):
+    def gradient(rank, step):
+        signs = 0.3 * np.sign(noise(0, 0)) * (np.arange(SIZE) >= zeros * SIZE)
+        return noise(rank, step) if rank else signs
+
+    result = last_round(summing, gradient, n)
+    assert abs(result.models - sum(gradient(rank, 0) for rank in range(n))).max() < 1e-14
+    assert result.bytes == result.traffic.bytes <= 2 * (n - 1) * DENSE
+
+
+@pytest.mark.parametrize(("compressor", "is_dense"), [("identity", True), ("fp16", False)])
+def test_only_a_real_compressor_sends_to_every_worker(compressor, is_dense):
+    def compressing(worker, state, lr):
+        state.x = worker.sum(worker.compress(worker.grad(state.x), compressor))
+
+    result = last_round(compressing, noise, n=12)
+    assert result.bytes == result.traffic.bytes
+    assert (result.bytes == 2 * 11 * DENSE) == is_dense
+
+
+@pytest.mark.parametrize("senders_of_signs", [1, 4])
+def test_signs_are_named_only_if_all_send_them(senders_of_signs):
+    def gradients(rank, step, _):
+        return [np.sign(noise(rank, step)) if rank < senders_of_signs else noise(rank, step)]
+
+    meter = Meter(4)
+    workload = Workload(4, np.zeros(SIZE), SHAPES, gradients)
+    rule = UserRule(summing, Graphs(""), str, SIZE)
+    next(run_directly(rule, workload, 1.0, Processes(4, meter=meter)))
+    assert meter.compressors == ({"signs"} if senders_of_signs == 4 else set())
+
+
 @pytest.mark.parametrize("difference", [0, 1])
 def test_vectors_that_differ_only_outside_the_sample_are_summed(difference):
     result = last_round(summing, lambda rank, _: 1 + difference * rank * (np.arange(SIZE) == 1))
