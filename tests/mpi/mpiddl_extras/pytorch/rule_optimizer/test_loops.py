@@ -347,7 +347,8 @@ def test_a_resumed_or_repeated_run_may_keep_its_seed():
 def test_a_shipped_rule_uses_the_given_compressor_or_refuses_it_at_once(name):
     function = rules.SHIPPED[name]
     options = inspect.signature(function).parameters
-    rule = partial(function, **{key: 1 for key in ("scale", "warmup") if key in options})
+    chosen = {"scale": 0.01, "warmup": 4}
+    rule = partial(function, **{key: chosen[key] for key in chosen if key in options})
 
     def result(rule, **options):
         start_as_a_new_process()
