@@ -206,7 +206,7 @@ def tuned_curves(
     curves = paired.curves(step_size, range(runs, 2 * runs))
     return curves._replace(
         stays_apart=paired.stays_apart(step_size),
-        compressors=tuple(sorted(paired.meter.compressors)),
+        compressors=tuple(sorted(paired.meter.compressors - {""})),
         graphs=tuple(sorted(paired.meter.graphs)),
     )
 

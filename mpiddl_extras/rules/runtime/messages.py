@@ -57,7 +57,14 @@ class Envelope(NamedTuple):
     nbytes: int = 0  # of the payload
     factor: float = 1.0
     has_mean: bool = False
-    is_compressed: bool = False  # by the rule; any other payload is only a short form
+    is_short_form: bool = False  # whether the payload is no result of `compress`
+
+    @property
+    def is_compressed(self) -> bool:
+        """Whether the rule has asked for a payload that is more than the plain entries."""
+        if not self.compressor or self.is_short_form:
+            return False
+        return str(compressor_of(self.compressor)) not in ("identity", SPARSE)
 
     @property
     def dense_bytes(self) -> int:
@@ -143,11 +150,10 @@ def pack(value: Array, unsent: UnsentMessages) -> tuple[Envelope | None, Message
         return Envelope(value.shape, value.dtype.str), None
 
     envelope = Envelope(value.shape, value.dtype.str, message.compressor, factor=factor)
-    if compressed and str(compressor_of(message.compressor)) not in ("identity", SPARSE):
-        envelope = envelope._replace(is_compressed=True)
     if message.payload is None:
         return envelope._replace(has_mean=True), message
-    return envelope._replace(key=message.key, nbytes=message.payload.size), message
+    size = message.payload.size
+    return envelope._replace(key=message.key, nbytes=size, is_short_form=not compressed), message
 
 
 def has_one_factor(sent: Sequence[Envelope]) -> bool:

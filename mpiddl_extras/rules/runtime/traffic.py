@@ -68,8 +68,8 @@ class Meter:
     def add_sum(self, envelopes: Sequence[Envelope | None], weights: Array, gradients: int) -> None:
         """Count a call of mean, sum or mix, after the workers have taken `gradients` in all."""
         sent = {rank: envelope for rank, envelope in enumerate(envelopes) if envelope}
-        self.compressors |= {one.compressor for one in sent.values() if one.is_compressed}
-        if all(one.compressor in SHORT_FORMS and not one.is_compressed for one in sent.values()):
+        self.compressors |= {one.compressor for one in sent.values() if not one.is_short_form}
+        if all(one.is_short_form for one in sent.values()):
             self.compressors |= {SHORT_FORMS[one.compressor] for one in sent.values()}
 
         route = route_of(envelopes, weights)

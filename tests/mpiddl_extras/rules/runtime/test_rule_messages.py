@@ -78,7 +78,7 @@ def test_signs_are_named_only_if_all_send_them(senders_of_signs):
     workload = Workload(4, np.zeros(SIZE), SHAPES, gradients)
     rule = UserRule(summing, Graphs(""), str, SIZE)
     next(run_directly(rule, workload, 1.0, Processes(4, meter=meter)))
-    assert meter.compressors == ({"signs"} if senders_of_signs == 4 else set())
+    assert meter.compressors - {""} == ({"signs"} if senders_of_signs == 4 else set())
 
 
 @pytest.mark.parametrize("difference", [0, 1])
