@@ -10,7 +10,14 @@ Idea    The n workers' gradients g_i have independent noise. With u_i = g_i - me
 
         where sigma2 is the variance within a shard and zeta2 = mean |grad f_i - grad f|^2. The
         third holds as far as the differences between the shards persist between probes.
-        If the workers have weights w_i, all means are weighted, and n = (sum w_i)^2 / sum w_i^2.
+
+        If the workers have shares p_i that sum to 1, all means are weighted, and n = 1 / sum p_i^2.
+        Their noise may differ too, as with unequal batches, and sigma2 / n is that of mean(g). So
+
+            grad_norm2 = sum_{i != j} p_i p_j <g_i, g_j> / (1 - 1 / n)
+
+        which has no term of noise, and is the same for equal shares. grad_variance / n is the rest
+        of |mean(g)|^2. The last probe corrects both, so that zeta2 enters them as above.
 """
 
 import math
@@ -69,7 +76,7 @@ class LogFile:
         self.shares: Sequence[float] = ()  # of weighted workers
         self._latest: dict[int, WorkerRecord] = {}
         self._probes: dict[int, tuple[Array, Array]] = {}  # not yet in a row
-        self._deviations: dict[int, Array] = {}  # u_i of the last probe
+        self._gradients: _Centered | None = None  # of the last probe
         self._steps: list[int] = []
         self._sizes: list[int] = []  # of the file with 0, 1, ... rows
         self._next_step = 0  # after the last row of this run
@@ -196,12 +203,16 @@ class LogFile:
             return columns
         gradients = _centered({worker: probes[worker][1] for worker in shares}, shares)
         variance = gradients.squares / (total - total / n)
+        variance += _excess_variance(gradients, gradients, shares)
 
-        last = self._deviations
-        self._deviations = gradients.deviations
-        if last.keys() == shares.keys():
-            products = (shares[k] * (u @ last[k]) for k, u in gradients.deviations.items())
+        last = self._gradients
+        self._gradients = gradients
+        if last and last.deviations.keys() == shares.keys():
+            products = (
+                shares[k] * (u @ last.deviations[k]) for k, u in gradients.deviations.items()
+            )
             columns["heterogeneity"] = sum(products) / total
+            variance -= _excess_variance(gradients, last, shares)  # what persists is no noise
         norm2 = gradients.mean @ gradients.mean - variance / n
         return columns | {"grad_norm2": norm2, "grad_variance": variance, "workers": len(shares)}
 
@@ -268,6 +279,23 @@ class _Centered(NamedTuple):
     mean: Array
     deviations: dict[int, Array]
     squares: float
+
+
+def _excess_variance(gradients: _Centered, other: _Centered, shares: Mapping[int, float]) -> float:
+    """Return sum p_i (n p_i - 1) <u_i, u'_i + 2 mean(g')> / (1 - 1 / n), for the `other` probe g'.
+
+    With g' = g, this turns the weighted variance into the one that leaves only the products of
+    different workers in grad_norm2. Unlike those products, it is exactly 0 for equal gradients.
+    """
+    if len({*shares.values()}) == 1:
+        return 0.0
+    total = sum(shares.values())
+    n = _effective_workers(shares)
+    excess = 0.0
+    for worker, u in gradients.deviations.items():
+        p = shares[worker] / total
+        excess += p * (n * p - 1) * (u @ (other.deviations[worker] + 2 * other.mean))
+    return excess / (1 - 1 / n)
 
 
 def _centered(vectors: Mapping[int, Array], shares: Mapping[int, float]) -> _Centered:

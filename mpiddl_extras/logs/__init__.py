@@ -33,6 +33,7 @@ Unequal models  Each gradient is taken at its worker's model. grad_norm2 is the 
 Timing          If results depend on it, a row has each worker's latest record, and their mean step.
 `weight=`       Means are weighted, and n above is (sum w)^2 / sum w^2. If the weights differ, the
                 column `effective_workers` holds it, and `theory` reads that for `workers`.
+                sigma2 / n is the noise of the weighted mean, also with unequal batches.
 PyTorch         `lr` is that of the first parameter group. The gradient is that of a whole
                 accumulated step, before clipping, compression and weight decay. It is unscaled, for
                 which `GradScaler.scale` is wrapped; a worker with an overflow gives none. Only

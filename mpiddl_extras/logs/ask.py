@@ -224,7 +224,10 @@ def add_measured_constants(
     used = Bound(chosen, {}).symbols
     if chosen.units.counts_gradients and workers.name not in given:  # for the units, and for Pw
         used.add("n")
-    return {name: value for name, value in measured.items() if name in used} | given
+    values = {name: value for name, value in measured.items() if name in used} | given
+    if "n" in values.keys() - given.keys():
+        values |= Bound(chosen, values).for_effective_workers(values["n"])
+    return values
 
 
 def _require_applicable(bound: Bound) -> None:

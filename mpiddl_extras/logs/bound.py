@@ -10,7 +10,17 @@ import sympy as sp
 from theory.common.choices import INITIAL_GRAD_ERROR, INITIAL_MODEL_ERROR, INITIAL_SPREAD
 from theory.common.evaluation import CompiledExpression, PreciseExpression, with_tolerance
 from theory.statement import Measure
-from theory.symbols import MEANING, T, consensus_step, gam, symbol, warmup_steps, workers
+from theory.symbols import (
+    MEANING,
+    T,
+    consensus_step,
+    gam,
+    sigma2,
+    sigma2_star,
+    symbol,
+    warmup_steps,
+    workers,
+)
 from theory.theorem import Theorem
 
 INITIAL_ERRORS = frozenset({"Delta", "R2", INITIAL_SPREAD, INITIAL_MODEL_ERROR, INITIAL_GRAD_ERROR})
@@ -111,6 +121,20 @@ class Bound:
     def missing(self) -> list[str]:
         """The constants that have no value, other than T."""
         return [x for x in MEANING if x in self.symbols - {"T", *self.values}]
+
+    def for_effective_workers(self, n: float) -> dict[str, float]:
+        """Return the constants that stand for a fractional `n`, since a theorem counts workers.
+
+        Rounding n up, and the variances with it, keeps sigma2 / n and tightens no other term.
+        If the theorem has n elsewhere too, it is rounded down instead.
+        """
+        n = round(n, 6)
+        variances = (sigma2, sigma2_star)
+        noiseless = self.expression.xreplace(dict.fromkeys(variances, sp.S.Zero))
+        if "n" not in self.symbols - symbol_names(noiseless, *self.conditions):
+            return {"n": math.floor(n)}
+        given = [x.name for x in variances if x.name in self.values]
+        return {"n": math.ceil(n)} | {name: self.values[name] * math.ceil(n) / n for name in given}
 
     def violated_conditions(self, **more: float) -> list[str]:
         """Describe the violated conditions, among those whose symbols all have values."""

@@ -80,6 +80,7 @@ DIVERGING_REBOUND = 0.25  # a curve that gives back this share of its fall diver
 SUSPECT_REBOUND = 10  # a curve that ends at this multiple of its lowest level cannot pass
 
 OWN_LOG_COLUMNS = {"workers", "consensus2"}  # by which a file of `log=` is known
+GRADIENT_ESTIMATES = ("grad_norm2", "grad_variance")  # what one of them lacks, the other has
 
 # The end of a curve.
 END_SIGMAS = 3  # the final level is known to within this many standard errors
@@ -158,6 +159,11 @@ def _check_reading(log: Log, theorem: str, constants: dict[str, float]) -> tuple
     selected = find_theorem(theorem)
     notes = list(dict.fromkeys(log.notices))
     log, values, updates_per_step = _in_units_of(selected, log, validate(constants), notes)
+    negative_norm = symptoms.find_negative_norm(log)
+    if negative_norm and log.columns.keys() & {"loss", "distance2"}:
+        notes.append(f"{negative_norm.reason}, so it and grad_variance are not used")
+        others = {x: runs for x, runs in log.columns.items() if x not in GRADIENT_ESTIMATES}
+        log = replace(log, columns=others)
     logged = {column: runs for column, runs in log.columns.items() if column in QUANTITIES}
     conversion = choose_conversion(selected, logged, values)
     bound = _bound(selected, values, log, notes, first_step=updates_per_step)
@@ -176,6 +182,8 @@ def _check_reading(log: Log, theorem: str, constants: dict[str, float]) -> tuple
         return diverged, evidence
     series = evidence.curve
     assert series is not None
+    if negative_norm and series.column == "grad_norm2":
+        return negative_norm, evidence
     if any(len(run.steps) != len(series.t) for run in runs):
         notes.append("the runs log different steps; their mean covers the range that they share")
     loss = curve("loss", logged["loss"], f_star) if "loss" in logged else None
@@ -298,7 +306,13 @@ def _bound(
             level = float(np.mean(means))
             if 0 < level < OVERFLOW_LIMIT:
                 values[name] = round(level) if name == "n" else level
-                notes.append(f"{name}={values[name]:.4g} is the mean of the column {column}")
+                note = f"{name}={values[name]:.4g} is the mean of the column {column}"
+                if name == "n" and _has_unequal_weights(log):
+                    whole = bound.for_effective_workers(level)
+                    values |= whole
+                    used = " ".join(f"{key}={value:.4g}" for key, value in whole.items())
+                    note = f"the log has {level:.4g} effective workers, for which {used} is used"
+                notes.append(note)
 
     may_grow_with_n = symbols & {"H", "lam", "nu", "m", "omega"}
     if set(bound.missing) - INITIAL_ERRORS == {"n"} and not may_grow_with_n:

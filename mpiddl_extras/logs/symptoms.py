@@ -10,6 +10,7 @@ from mpiddl_extras.logs.reading.names import QUANTITIES
 from mpiddl_extras.logs.reading.reader import Log, LoggedSeries
 from mpiddl_extras.logs.trend import RECENT_CHANGES, frozen_from
 from mpiddl_extras.logs.verdict import Finding, Verdict
+from theory.common.statistics import mean
 
 OVERFLOW_LIMIT = 1e100
 MAX_GROWTH = 1e3  # over the start; more counts as divergence
@@ -19,6 +20,9 @@ DESCENT_SIGMAS = 3  # standard errors that make a fall of the loss measurable
 MAX_ONGOING_GROWTH = 10  # replaces MAX_GROWTH while a quantity other than a gradient still rises
 DRIFT_GROWTH = 2  # models drift apart if their spread grows by this factor
 NEAR_PEAK = 0.9  # and ends above this share of its peak
+MIN_LATE_PROBES = 5  # to tell a negative estimate from noise
+NEGATIVE_COVERAGE = 0.9999  # of the interval of their mean
+NEGLIGIBLE_NORM = 1e-6  # share of the largest estimate, below which its sign does not matter
 
 # A rise at the end of a curve. docs/performance.md has the error rates.
 RISE_LENGTHS = 40  # numbers of last points that are tried, evenly spaced in their logarithm
@@ -47,6 +51,23 @@ def find_overflow(log: Log) -> Finding | None:
             if (index := len(finite_prefix(run).steps)) < len(run.steps):
                 what = f"{_display_name(column, run)} is {run.values[index]:.3g}"
                 return Finding(Verdict.FAILS, f"diverged: {what} at step {run.steps[index]:.0f}")
+    return None
+
+
+def find_negative_norm(log: Log) -> Finding | None:
+    """Find an estimate of |grad f|^2 whose second half is significantly negative, and so biased."""
+    runs = log.columns.get("grad_norm2", [])
+    if not runs or find_overflow(log):
+        return None
+    for run in runs:
+        late = run.values[run.steps >= run.steps[[0, -1]].mean()]
+        if len(late) < MIN_LATE_PROBES:
+            continue
+        level = mean(late, NEGATIVE_COVERAGE)
+        if level.high < -NEGLIGIBLE_NORM * np.abs(run.values).max():
+            name = _display_name("grad_norm2", run)
+            reason = f"{name} is biased: it averages {level.value:.3g} in the second half"
+            return Finding(Verdict.UNDECIDED, reason, "log the loss too")
     return None
 
 

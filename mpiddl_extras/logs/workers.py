@@ -137,7 +137,8 @@ def scaling(log: Log, f_star: float | None = None) -> Scaling:
     """Return the useful number of workers and the constants; `f_star` is the least loss."""
     steps, columns = _gradient_estimates(log)
     norm2, sigma2, zeta2 = (columns[x] for x in ("grad_norm2", "grad_variance", "heterogeneity"))
-    n = int(np.median(columns["workers"]))
+    median = float(np.median(columns["workers"]))
+    n = median if median % 1 else int(median)  # unequal weights give a fraction
 
     # p = signal / total = |grad f|^2 / (|grad f|^2 + sigma2 / n).
     total = norm2 + sigma2 / n
@@ -178,6 +179,8 @@ def scaling(log: Log, f_star: float | None = None) -> Scaling:
     if workers.value is None:
         remedy = "set log_every=1 (launch --log-every 1), train for longer or log more workers"
         notes.append(f"{len(steps)} probes give no estimate of the useful workers: {remedy}")
+    if n % 1:
+        notes.append("n counts effective workers; a theorem gets a whole n, and sigma2 to match")
     notes.append(SCOPE_NOTE)
     if columns["consensus2"].any():
         notes.append("the workers' models differ, which can overstate the workers; log a BSP run")

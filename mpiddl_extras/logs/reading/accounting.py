@@ -238,6 +238,8 @@ class LossAccount:
     def _blanks(self) -> Unplaced:
         """The rows of a table that differ from a point only by an empty loss, as for NaN."""
         rows = self.kept & ~self.logged & ("prefix" not in self.table.header)
+        if {"consensus2", "lr"} <= {*self.table.header}:  # a file of `log=` closes without a step
+            rows &= self.table.cells[:, self.table.header.index("lr")] != ""
         if rows.any():
             is_filled = self.table.cells != ""
             rows &= ~is_filled[:, ~is_filled[self.logged].any(axis=0)].any(axis=1)

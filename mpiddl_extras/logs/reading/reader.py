@@ -238,7 +238,7 @@ def _columns(table: Table, roles: Mapping[str, int], notices: list[str]) -> dict
     # variance, and give back to the squared norm what was subtracted for it.
     if {"grad_norm2", "grad_variance", "heterogeneity", "workers"} <= set(columns):
         workers = columns["workers"].values
-        correction = columns["heterogeneity"].values / np.maximum(workers - 1, 1)
+        correction = columns["heterogeneity"].values / np.where(workers > 1, workers - 1, 1)
         columns["grad_norm2"].values[:] += correction
         columns["grad_variance"].values[:] -= workers * correction
     return columns
