@@ -35,6 +35,7 @@ from mpiddl.system.inputs.errors import (
     quoted_list,
 )
 from mpiddl.system.inputs.fields import field_key
+from mpiddl.system.inputs.numeric_names import signs_of_names
 
 type Array = Any
 
@@ -56,6 +57,8 @@ NUMBER = {  # by decimal mark
     )
     for mark, group in ((".", ","), (",", "."))
 }
+# The byte A0, unless it may end a character of two bytes, or is the text of an escaped backslash.
+NO_BREAK_SPACE = re.compile(rf"\\xa0(?<!{UNDECODED.pattern}.{{4}})(?<!\\.{{4}})")
 OPENERS = {".gz": "gzip", ".bz2": "bz2", ".xz": "lzma", ".zst": "compression.zstd"}  # by module
 
 
@@ -90,6 +93,8 @@ def read_bytes(path: Path, max_bytes: int) -> bytes:
 def decode(path: Path, data: bytes) -> str:
     r"""Return UTF-8, UTF-16 or UTF-32 as text with Unix line ends; other bytes become ``\xe9``."""
     text = io.TextIOWrapper(io.BytesIO(data), json.detect_encoding(data), "backslashreplace").read()
+    if b"\xa0" in data:
+        text = NO_BREAK_SPACE.sub("\N{NO-BREAK SPACE}", text)
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
         cause = "this is not a text file, or a crash or several writers left zero bytes in it"
@@ -391,10 +396,15 @@ def find_separator(
     def fit(mark: str) -> tuple[bool, bool, bool]:
         width = Counter(map(len, cells[mark])).most_common(1)[0][0]
         may_be_title = mark == " " and (best_for_numbers != " " or "\t" in marks)  # it has spaces
+        # Spaces also part the words of a category, so a stray number ("36 months") is no sign.
+        has_numbers = [
+            2 * len(found) > len(row[:SAMPLE_CELLS]) if mark == " " else bool(found)
+            for found, row in zip(numbers[mark], cells[mark], strict=True)
+        ]
         return (
             len(names[mark]) == width and not may_be_title,
             _is_majority([not any(map(_is_text, row[:SAMPLE_CELLS])) for row in cells[mark]]),
-            _is_majority([*map(bool, numbers[mark])]),
+            _is_majority(has_numbers),
         )
 
     return max(marks, key=fit, default=",")
@@ -491,7 +501,12 @@ def _has_header(sample: Sequence[_Record], names: Collection[str], notices: list
     elif sum(_is_text(c) and any(map(is_numeric, others)) for c, others in columns) > len(numbers):
         header = True
     else:
-        return False
+        numeric = [[cell, *others] for cell, others in columns if is_numeric(cell)]
+        years, evenly_spaced, apart = signs_of_names(numeric[:SAMPLE_CELLS])
+        is_axis = (years and len(numbers) > 1) or evenly_spaced
+        header = (is_axis and apart) or (years and bool(texts) and (is_axis or apart))
+        if not header and not (texts and (years or evenly_spaced or apart)):
+            return False
 
     role = "column names, not as data" if header else "data, not as column names"
     notices.append(f"line {line} ({quoted_list(first)}) is read as {role}")

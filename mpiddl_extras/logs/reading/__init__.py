@@ -3,9 +3,11 @@
 reader   from a file to a curve
 arrays   NumPy's files, as the text of a table
 formats  JSON and exports of experiment trackers, as tables
+documents  the rows of a JSON document
 printed  printed lines, as records
 cells    the named values of one line
 fields   numbers that are chosen by their place, or by any text
+unnamed  the field to offer as the step
 picking  those numbers in each line, also after its words change
 headings counters on lines of their own, and the labels of --where
 phrases  from other phrases to named values

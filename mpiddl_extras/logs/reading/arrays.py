@@ -17,7 +17,8 @@ from mpiddl.system.inputs.arrays import (
 )
 from mpiddl.system.inputs.errors import check_size, file_error, quoted, quoted_list
 from mpiddl.system.inputs.tables import Array, normalized
-from mpiddl_extras.logs.reading.formats import MAX_BYTES, MAX_CELLS, MAX_ROWS
+from mpiddl_extras.logs.reading.documents import MAX_ROWS
+from mpiddl_extras.logs.reading.formats import MAX_BYTES, MAX_CELLS
 from mpiddl_extras.logs.reading.names import QUANTITIES, is_held_out, is_loss, is_round, role_of
 
 UNNAMED = re.compile(r"(arr_\d+)?")  # as numpy.savez calls its positional arguments

@@ -21,6 +21,7 @@ from functools import lru_cache
 from itertools import compress
 from typing import NamedTuple
 
+from mpiddl.system.inputs.errors import UNDECODED
 from mpiddl.system.inputs.tables import SAMPLE_LINES, find_separator, is_numeric
 from mpiddl_extras.logs.reading.cells import THOUSANDS
 from mpiddl_extras.logs.reading.names import QUANTITIES, is_counter
@@ -28,8 +29,9 @@ from mpiddl_extras.logs.reading.phrases import NOT_DATA, NUMBER
 
 MAX_LINE = 1000  # characters that are read of a line; its labels take quadratic time
 MIN_SERIES = 3  # values; fewer may be those of a banner or a summary
-FREE_NUMBER = re.compile(  # one that is no part of a name such as "L2"
-    rf"(?i)(?:(?<![a-z\d_.])|(?<=[a-z])(?=\d+\.\d)){NUMBER}"
+FREE_NUMBER = re.compile(  # one that is no part of a name such as "L2", or of an undecoded byte
+    rf"(?i)(?:(?<![a-z\d_.])|(?<=[a-z])(?=\d+\.\d)|(?<={UNDECODED.pattern}))"
+    rf"(?<!\\x)(?<!\\x[89a-f]){NUMBER}"
 )
 PUNCTUATION = re.compile(  # is no part of a label, and nor is what opens the number
     r"[:=,;\"']|(?:tensor|array|np\.float\d\d)?[(\[][\s(\[]{0,20}$"

@@ -40,14 +40,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from itertools import chain, compress, islice, zip_longest
+from itertools import chain, compress, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
 
 from mpiddl.errors import ConfigurationError
-from mpiddl.system.inputs.errors import check_size, escaped, file_error, quoted
+from mpiddl.system.inputs.errors import check_size, file_error, quoted
 from mpiddl.system.inputs.fields import MAX_JSON_VALUES, with_valid_escapes
 from mpiddl.system.inputs.tables import (
     COMMENT,
@@ -60,6 +60,7 @@ from mpiddl.system.inputs.tables import (
     normalized,
     parse_table,
 )
+from mpiddl_extras.logs.reading.documents import MAX_LENGTH, MAX_ROWS, flat, json_rows
 from mpiddl_extras.logs.reading.fields import (
     MAX_LINE,
     PLACE,
@@ -96,12 +97,10 @@ from mpiddl_extras.logs.reading.roles import (
 from mpiddl_extras.logs.reading.unread import NOTHING_UNREAD, Unplaced, unread_losses
 
 MAX_BYTES = 200_000_000
-MAX_ROWS = 2_000_000
 MAX_CELLS = 20_000_000
 MAX_CELLS_PER_VALUE = 10  # bounds the empty cells, by leaving out the rarest names
 BLOCK_ROWS = 1000  # records that are held as Python objects, which take ten times the memory
 SAMPLE_LINES = 2000  # in which the usual form of the lines is found
-MAX_LENGTH = 400  # of a name or a cell in records, which can repeat one many times
 MAX_PREAMBLE = 1_000_000  # characters before JSON begins; removing comments copies a text twice
 JSON_COMMENT = re.compile(r"(?m)^(#|//|```).*")
 JSON_START = re.compile(r'\s*(\{\s*"|\[\s*[\[{])')
@@ -161,7 +160,8 @@ def parse_log(
 
     # The first reading that fits counts: JSON, named values in lines, a plain table, and fields.
     notices: list[str] = []
-    table = _table(path, _json_records(path, text, notices), overrides, notices)
+    chosen = [overrides[role] for role in QUANTITIES if role in overrides]
+    table = _table(path, _json_records(path, text, chosen, notices), overrides, notices)
     if table.lines:
         parsed = ParsedLog(_pivot(table, overrides), overrides)
         return _with_unread(parsed, text, {}) if notices else parsed
@@ -425,45 +425,7 @@ def _named(pairs: Iterable[tuple[str, Any]]) -> dict[str, Any]:
     return record
 
 
-def _flat(record: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]:
-    """Yield the scalars of a nested record as text, under names such as "train/loss"."""
-    for key, value in record.items():
-        name = (prefix + key)[:MAX_LENGTH]
-        if isinstance(value, dict):
-            yield from _flat(value, prefix if key in ("metrics", "data") else f"{name}/")
-        elif not isinstance(value, list):
-            yield name, "" if value is None else escaped(str(value)[:MAX_LENGTH])
-
-
-def _consume(rows: list[Any]) -> Iterator[Any]:
-    """Yield the rows and remove them, so that a document shrinks while its table grows."""
-    rows.reverse()
-    while rows:
-        yield rows.pop()
-
-
-def _json_rows(path: Path, document: Any) -> Iterator[Any]:
-    """Yield the rows of a list of records, of trainer_state.json, or of Keras's history."""
-    if isinstance(document, list):  # TensorBoard writes triples
-        names = ("Wall time", "Step", "Value")
-        for row in _consume(document):
-            yield dict(zip(names, row, strict=False)) if isinstance(row, list) else row
-        return
-
-    # An object holds lists of records, or a list of values for each metric, or is a single row.
-    lists = {name: value for name, value in document.items() if isinstance(value, list) and value}
-    if any(isinstance(row, dict) for rows in lists.values() for row in rows):
-        for name, rows in lists.items():
-            yield from ({"list": name, **row} for row in _consume(rows) if isinstance(row, dict))
-    elif lists:
-        check_size(path, max(map(len, lists.values())), MAX_ROWS, "rows")
-        for epoch, values in enumerate(zip_longest(*lists.values(), fillvalue=[]), 1):
-            yield {"epoch": epoch} | dict(zip(lists, values, strict=True))
-    else:
-        yield document
-
-
-def _json_records(path: Path, text: str, notices: list[str]) -> Iterator[Record]:
+def _json_records(path: Path, text: str, chosen: list[str], notices: list[str]) -> Iterator[Record]:
     """Yield the records of a JSON document or of JSON lines; none if the text is neither."""
     if not _is_json(text):
         return
@@ -473,7 +435,7 @@ def _json_records(path: Path, text: str, notices: list[str]) -> Iterator[Record]
 
     decode = json.JSONDecoder(object_pairs_hook=_named).decode
     try:
-        rows = _json_rows(path, decode(text))
+        rows = json_rows(path, decode(text), chosen)
     except (ValueError, RecursionError) as error:
         # The text is not one document, so read it as one for each line.
         parsed = 0
@@ -487,7 +449,7 @@ def _json_records(path: Path, text: str, notices: list[str]) -> Iterator[Record]
                 continue
             parsed += 1
             if isinstance(row, dict):
-                yield number, _named(_flat(row))
+                yield number, _named(flat(row))
 
         if parsed and skipped:
             notices.append(f"{len(skipped)} non-JSON line(s) skipped, from line {skipped[0]}")
@@ -496,7 +458,7 @@ def _json_records(path: Path, text: str, notices: list[str]) -> Iterator[Record]
             line_number = getattr(error, "lineno", None)
             raise file_error(path, line_number, cause, "Check that the file is complete") from error
     else:
-        yield from ((1, _named(_flat(row))) for row in rows if isinstance(row, dict))
+        yield from ((1, _named(flat(row))) for row in rows if isinstance(row, dict))
 
 
 def _pivot(table: Table, overrides: Mapping[str, str]) -> Table:

@@ -55,6 +55,7 @@ from mpiddl_extras.logs.reading.roles import describe_column, find_roles, main_q
 from mpiddl_extras.logs.reading.series import choice_of_bars, select_rows
 from mpiddl_extras.logs.reading.steps import count_rows, counter_hints, read_steps
 from mpiddl_extras.logs.reading.units import MIN_UNIX_TIME, read_costs
+from mpiddl_extras.logs.reading.unnamed import unnamed_steps
 from mpiddl_extras.logs.verdict import Finding
 from theory.common.errors import InputError
 from theory.testbed import Floats
@@ -349,7 +350,9 @@ def _add_file(
         unit = "step" if "step" in overrides else log.unit
         readings = other_readings(points, unit=unit, counts_rows=counts_rows, restarts=restarts)
     if log.unit in ("row", "log call"):
-        raise _missing_steps(table, log.unit, readings)
+        text, _ = _text_of(table.path, options)
+        readings += unnamed_steps(file.parsed, text, dict(options.columns))
+        raise _missing_steps(table, log.unit, [*dict.fromkeys(readings)])
     del points
 
     # Each seed is a run.

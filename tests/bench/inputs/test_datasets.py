@@ -105,11 +105,18 @@ def test_another_code_page_gives_its_numbers_but_not_its_names(read, encoding, n
         read(CSV, label="c")
 
 
-@pytest.mark.parametrize("form", ["{}\xa0000", "{} €", "{},50\xa0€"])
+@pytest.mark.parametrize("form", ["{} €", "{},50\xa0€"])
 def test_numbers_with_a_byte_of_another_code_page_are_no_categories(read, form):
     rows = "".join(f"{form.format(k + 1)};{k};{k % 2}\n" for k in range(8))
     with pytest.raises(ConfigurationError, match="as UTF-8"):
         read(f"a;b;y\n{rows}".encode("cp1252"))
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "cp1251", "latin-1"])
+def test_a_no_break_space_of_a_code_page_groups_digits(read, encoding):
+    rows = "".join(f"{k + 1}\xa0000,5;{k}\xa0;{k % 2}\n" for k in range(8))
+    data = read(f"a;b;y\n{rows}".encode(encoding))
+    assert data.features.tolist() == [[1000 * k + 1000.5, k] for k in range(8)]
 
 
 ERRORS = [

@@ -90,3 +90,15 @@ def test_a_title_with_a_comma_is_no_header_between_spaces():
 def test_a_comma_beside_a_space_parts_whole_numbers(separator, header):
     rows = [["1", "2"], ["2", "0"], ["0", "1"]]
     assert parsed("\n".join(map(separator.join, [header, *rows]))) == (header, rows)
+
+
+@pytest.mark.parametrize("header", [[], ["loan term", "home", "loan status"], ["a", "b", "c"]])
+@pytest.mark.parametrize("separator", ",;\t|")
+def test_a_number_within_a_category_does_not_make_the_space_the_separator(separator, header):
+    rows = [["36 months", "RENT", "Fully Paid"], ["60 months", "OWN", "Charged Off"]] * 3
+    text = "".join(separator.join(row) + "\n" for row in [header, *rows])
+    assert parsed(text) == (header, rows)
+
+
+def test_spaces_part_numbers_from_a_name_with_a_comma():
+    assert parsed("conv(3,3) 100 2.5\n" * 3) == ([], [["conv(3,3)", "100", "2.5"]] * 3)

@@ -1,0 +1,104 @@
+"""An ordinary log is read, or its refusal offers an option with which it is."""
+
+import json
+import re
+import shlex
+
+import pytest
+
+from mpiddl_extras.logs.reading.reader import read_log
+from tests.mpiddl_extras.logs.log_results import points
+from theory.common.errors import InputError
+
+CURVE = [(60 * count, round(12 / count, 4)) for count in range(1, 21)]
+HISTORY = {"step": [step for step, _ in CURVE], "loss": [loss for _, loss in CURVE]}
+RECORDS = [{"step": step, "loss": loss} for step, loss in CURVE]
+OTHER = HISTORY | {"loss": [2 * loss for _, loss in CURVE]}
+CONFIG = {"lr": 0.1, "layers": list(range(50)), "loss": "mse"}
+
+
+def readings(path, columns=frozendict(), where=frozendict(), depth=2):
+    """Return the points of a file, or else those that the offered options lead to."""
+    try:
+        return [points(read_log([path], columns, where=where))]
+    except InputError as error:
+        offers = re.findall(r"--(column|where)((?: '[^']*'| \w+=[^\s,;)]+)+)", str(error))
+    found = []
+    for flag, words in offers if depth else ():
+        pairs = dict(word.rstrip(".").split("=", 1) for word in shlex.split(words))
+        options = (columns | pairs, where) if flag == "column" else (columns, where | pairs)
+        found += readings(path, *options, depth - 1)
+    return found
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "line",
+    [
+        "[{step}] loss: {loss}",
+        "[{step:5,}] loss: {loss} batch_size: 32",
+        "{step}: loss={loss}",
+        "\u7b2c{step}\u8f6e loss: {loss}",
+        "Iteration #{step}: loss = {loss}",
+        "2024-05-01 12:00:01 INFO #{step} loss {loss} acc 0.5",
+        "loss {loss} size 32 ({step})",
+        "loss {loss} @ {step}",
+    ],
+)
+def test_a_counter_without_a_name_is_offered(tmp_path, line):
+    lines = [line.format(step=step, loss=loss) for step, loss in CURVE]
+    (tmp_path / "log").write_text("\n".join(["Loaded 209 images", *lines]), "utf-8")
+    assert readings(tmp_path / "log") == [[CURVE]]
+
+
+def test_a_number_that_does_not_count_up_is_not_offered(read):
+    with pytest.raises(InputError, match="log the step"):
+        read("".join(f"[{step % 7}] loss: {loss}\n" for step, loss in CURVE[:8]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "line",
+    [
+        "step\xa0{step}\xa0: loss\xa0=\xa0{loss}",
+        "step {step} loss\N{HORIZONTAL ELLIPSIS}{loss}",
+        "\xe9tape\xa0{step} co\xfbt\xbb{loss}",
+    ],
+)
+def test_a_byte_of_a_code_page_joins_no_number(tmp_path, line):
+    lines = [line.format(step=step, loss=loss) for step, loss in CURVE]
+    (tmp_path / "log").write_text("\n".join(lines), "cp1252")
+    assert [CURVE] in readings(tmp_path / "log")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "document",
+    [
+        {"config": CONFIG, "history": HISTORY},
+        {"loss": 0.6, "seeds": [1, 2], "result": {"history": RECORDS}},
+        {"history": {"train": HISTORY, "val": OTHER}},
+        {"config": CONFIG, "best": OTHER} | HISTORY,
+        [{"time": 3.5, "history": HISTORY}],
+        [record | {"batch_losses": [9] * 50} for record in RECORDS],
+    ],
+)
+def test_a_nested_curve_is_read(read, document):
+    assert points(read(json.dumps(document))) == [CURVE]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "document",
+    [
+        {"adam": OTHER, "sgd": HISTORY},
+        [{"time": 3.5, "final_loss": 1.2} | OTHER, {"time": 2.5, "final_loss": 0.6} | HISTORY],
+        {"runs": [{"n": 1, "history": OTHER}, {"n": 2, "history": RECORDS}]},
+        {"config": CONFIG, "history": {"step": HISTORY["step"], "f": HISTORY["loss"]}},
+    ],
+)
+def test_one_of_several_nested_curves_is_offered(tmp_path, document):
+    (tmp_path / "log.json").write_text(json.dumps(document))
+    with pytest.raises(InputError):
+        read_log([tmp_path / "log.json"])
+    assert [CURVE] in readings(tmp_path / "log.json")
