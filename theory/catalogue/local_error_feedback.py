@@ -99,8 +99,6 @@ def on_similar_data(proof: Proof) -> sp.Expr:
     A round adds H steps to a residual, and compression multiplies it by sqrt(1 - delta). So the
     models stay R steps from v, in root mean square. On similar data, a step is bounded in turn by
     the gradient at v and by that distance. A small step size closes this loop.
-
-    rms(u) is the root mean square of |u| over the steps t < T.
     """
     return small_gain.nonconvex(proof, *feedback_gain(proof))
 
@@ -121,8 +119,6 @@ def weighted_gap(proof: Proof) -> sp.Expr:
     The models stay R steps from v, now in a root mean square with weights. These grow more slowly
     than compression shrinks the residuals, so R is only a constant factor larger. A step is bounded
     by the gradient at v, and that by the gap, of which this costs two thirds.
-
-    rms(u) is the root of the weighted mean of |u|^2 over the steps t < T.
     """
     return small_gain.strongly_convex(proof, *feedback_gain(proof, weighted=True))
 

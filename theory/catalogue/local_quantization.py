@@ -236,8 +236,6 @@ def convex(proof: Proof) -> sp.Expr:
     The models drift as in local-sgd-convex, and the compressor's error is in proportion to a
     round's update. Its deviation from the mean update is that drift. The progress towards x*
     absorbs the exact part of the mean update, and its noise is that of H n gradients.
-
-    rms(u) is the root mean square of |u| over the steps t < T.
     """
     return _gap(proof, weighted=False)
 
@@ -247,8 +245,6 @@ def strongly_convex(proof: Proof) -> sp.Expr:
 
     By strong convexity, half of the gap contracts the squared distance to x* by 1 - gam mu / 2. The
     weights grow by at most 4/3 in a round, which enlarges the cost of compression by that factor.
-
-    rms(u) is the root of the weighted mean of |u|^2 over the steps t < T.
     """
     return _gap(proof, weighted=True)
 
@@ -258,8 +254,6 @@ def on_similar_data(proof: Proof) -> sp.Expr:
 
     A local step now also stretches the models' distance by up to gam L, which counts as further
     heterogeneity. The descent absorbs the exact part of the mean update.
-
-    rms(u) is the root mean square of |u| over the steps t < T.
     """
     variance = proof.axiom("compression_variance", round_update, Q_VARIANCE)
     exchange = proof.substitute(exchange_loss_increase(proof), variance, Q_VARIANCE)

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import sympy as sp
 
 from theory.proof.derivation import Proof
+from theory.proof.facts import Scope
 from theory.proof.forms import (
     ONE,
     Base,
@@ -49,6 +50,18 @@ def constants(proof: Proof) -> set[str]:
     return {x.name for x in _names_in_proof(proof) if isinstance(x, sp.Symbol)}
 
 
+def _root_mean_square(proof: Proof) -> dict[str, str]:
+    """Return the meaning of rms, if a line has it. The line's scope says which mean it takes."""
+    scopes = {
+        line.scope
+        for line in proof._facts.lines
+        if isinstance(line.claim, Inequality)
+        and any(isinstance(atom, RootMeanSquare) for atom in line.claim.form.terms)
+    }
+    mean = "weighted mean" if Scope.WEIGHTED_AVERAGE in scopes else "mean"
+    return {"rms(u)": f"the root of the {mean} of |u|^2 over the steps t < T"} if scopes else {}
+
+
 def definitions(proof: Proof, setting: ProofSetting) -> dict[str, str]:
     """Return the meaning of each vector, scalar and abbreviation, in the order of first use."""
     facts = proof._facts
@@ -74,4 +87,5 @@ def definitions(proof: Proof, setting: ProofSetting) -> dict[str, str]:
         elif not (isinstance(name, Base) and name._replace(part="whole") in facts.definitions):
             legend[str(name)] = "arbitrary"
 
+    legend |= _root_mean_square(proof)
     return legend | {f"{name} (number)": str(value) for name, value in facts.abbreviations.items()}

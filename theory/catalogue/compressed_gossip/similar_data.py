@@ -41,8 +41,6 @@ def nonconvex(proof: Proof) -> sp.Expr:
     the exchange contracts both. So the models stay R steps from their mean, in root mean square.
     On similar data, a step is bounded in turn by the gradient at the mean and by that distance. A
     small step size closes this loop.
-
-    rms(u) is the root mean square of |u| over the steps t < T.
     """
     return small_gain.nonconvex(proof, *compressed_gossip_gain(proof))
 
@@ -64,7 +62,6 @@ def weighted_gap(proof: Proof) -> sp.Expr:
     than the exchange contracts its two errors, so R is only a constant factor larger.
 
     A step is bounded by the gradient at v, and that by the gap, of which this costs two thirds.
-    rms(u) is the root of the weighted mean of |u|^2 over the steps t < T.
     """
     start = Vector.deviation("s")
     norms = norm(round_update), norm(start)
