@@ -119,7 +119,7 @@ cluster: $(READY)  ## run a bench command on an emulated cluster
 test: $(READY)  ## the quick tests: serial, simulated, under MPI
 	$(PYTEST) -m "not slow" $(ARGS)
 
-test-slow: $(READY)  ## the tests that make test leaves out, with samples of their sweeps
+test-slow: $(READY)  ## the tests that make test leaves out, with samples of their options
 	$(PYTEST) -m slow $(ARGS)
 
 test-full: check $(VENV)/.pepit  ## check, then every case of every test: several times as long

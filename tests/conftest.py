@@ -15,6 +15,7 @@ from mpiddl.system.malloc import retain_freed_memory
 from tests import budget
 from tests.durations import Recorder, id_without_group
 from tests.launcher import Job, launch
+from tests.parts import PARTS, part_of
 from tests.sampling import FULL, omitted
 
 # Derivations take a quarter less time with a larger cache and fewer garbage collections.
@@ -82,6 +83,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.getoption("--within-budget"):
         entries = budget.read_entries()
         left |= {item for item in items if budget.is_left_out(id_without_group(item), entries)}
+    if part := config.getoption("--part"):
+        left |= {item for item in items if part_of(item.nodeid) != part}
     if left:
         config.hook.pytest_deselected(items=[item for item in items if item in left])
         items[:] = [item for item in items if item not in left]
@@ -93,6 +96,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--within-budget", action="store_true", help="leave out the tests of tests/over_budget.txt"
     )
+    parser.addoption("--part", choices=list(PARTS), help="run only this part of tests/parts.py")
 
 
 def pytest_configure(config: pytest.Config) -> None:

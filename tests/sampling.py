@@ -4,11 +4,12 @@ A test without a marker always runs with all its cases. Expensive tests opt in t
 
 ``@pytest.mark.sampled``              every value of every `parametrize`, not their product
 ``@pytest.mark.sampled(pairs=True)``  every pair of values
-``@pytest.mark.sampled(most=3)``      three cases that differ in as many values as possible
-``sweep(quick=10, full=1000)``        the extent of a loop, or the values of a `parametrize`
+``sweep(quick=10, full=1000)``        the extent of a loop, or the values of an option
 
-A sample is never empty, so every test runs in `make test` or `make test-slow`.
-It depends only on the names of the test and its cases, so all runs and ranks agree on it.
+A sample leaves out combinations, but never a value. So a test over a catalogue of theorems,
+recipes, rules or components keeps all of them. Do not shorten one with `sweep` or `FULL` either.
+
+A sample depends only on the names of the test and its cases, so all runs and ranks agree on it.
 It is drawn from the cases that ``-k`` leaves, and a case that is named by its id always runs.
 
 `make test-slow` runs the tests that are marked ``slow``, and `make test` the others.
@@ -28,9 +29,7 @@ def sweep[T](*, quick: T, full: T) -> T:
     return full if FULL else quick
 
 
-def covering(
-    cases: Sequence[tuple[str, ...]], seed: str, *, pairs: bool = False, most: int | None = None
-) -> list[int]:
+def covering(cases: Sequence[tuple[str, ...]], seed: str, *, pairs: bool = False) -> list[int]:
     """Return the indices of a few `cases` that contain every value, or every pair of values."""
     strength = min(2 if pairs else 1, len(cases[0]))
     values = [set(combinations(enumerate(case), strength)) for case in cases]
@@ -41,7 +40,7 @@ def covering(
             if len(values[index] - covered) >= gain:
                 covered |= values[index]
                 chosen.append(index)
-    return sorted(chosen[:most])
+    return sorted(chosen)
 
 
 def omitted(items: Sequence, arguments: Sequence[str]) -> set:

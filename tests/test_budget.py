@@ -34,6 +34,15 @@ def test_the_tests_that_always_run_exist_and_are_not_listed(request):
     assert not any(budget.is_left_out(test, budget.read_entries()) for test in budget.ALWAYS)
 
 
+def test_the_main_tests_of_the_catalogues_exist_and_run_whole():
+    for prefix in budget.CATALOGUE_TESTS:
+        assert any(test.startswith(prefix) for test in budget.functions_in(budget.file_of(prefix)))
+    assert not [test for test in budget.read_entries() if test.startswith(budget.CATALOGUE_TESTS)]
+
+    theorem = f"{budget.CATALOGUE_TESTS[0]}::test_it[theorem]"
+    assert budget.over_budget({theorem: 9.0, "a.py::test_it[theorem]": 9.0}) == {"a.py::test_it"}
+
+
 def test_each_function_keeps_the_cases_that_fit_whatever_their_order(monkeypatch):
     monkeypatch.setattr(budget, "SECONDS_PER_FUNCTION", 3)
     always = "tests/test_mpi.py::test_on_several_ranks[3]"

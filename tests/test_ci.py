@@ -1,6 +1,7 @@
-"""The Makefile's choice of Python, and two phases of .ci/run, with stand-ins for what they call."""
+"""The Makefile's choice of Python, and phases of .ci/run, with stand-ins for what they call."""
 
 import os
+import re
 import shutil
 import subprocess
 import venv
@@ -8,6 +9,7 @@ import venv
 import pytest
 
 from tests.launcher import HANG, ROOT
+from tests.parts import PARTS
 
 # It logs its call, and answers as the real program would where the script reads the answer.
 STAND_IN = """#!/bin/sh
@@ -15,7 +17,7 @@ echo "$(basename "$0") $*" >>"$CALLS"
 case "$*" in
 *torch.__version__*) echo "$INSTALLED" ;;
 *freeze*) echo "torch==$INSTALLED" ;;
-*pytest*) echo '1 passed in 0.1s' ;;
+*pytest* | *test-full*) echo '1 passed in 0.1s' ;;
 esac
 """
 PROGRAMS = "make", "python", "mpirun", "apt-get"
@@ -32,8 +34,8 @@ pytestmark = [
 ]
 
 
-def run_phase(root, installed, versions):
-    """Run the phase in a mock project. Return its process, and the programs that it called."""
+def run_phase(root, installed="", versions="", phases=("pytorch",)):
+    """Run the phases in a mock project. Return its process, and the programs that it called."""
     for folder in ".ci", "bin", "mpiddl_extras/pytorch", "tests/mpi":
         (root / folder).mkdir(parents=True)
     shutil.copy(ROOT / ".ci/run", root / ".ci")
@@ -47,7 +49,7 @@ def run_phase(root, installed, versions):
         "CALLS": str(root / "calls"),
         "INSTALLED": installed,
     }
-    command = ["bash", root / ".ci/run", "pytorch"]
+    command = ["bash", root / ".ci/run", *phases]
     done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=HANG)
     return done, (root / "calls").read_text()
 
@@ -79,6 +81,30 @@ def test_the_phase_fails_if_it_cannot_read_the_version(tmp_path):
     done, calls = run_phase(tmp_path, "2.16.0", 'RENAMED = "2.16"\n')
     assert done.returncode != 0
     assert "pytest" not in calls
+
+
+def test_a_release_runs_each_part_of_the_full_tests_once(tmp_path):
+    shutil.copytree(ROOT / ".ci", tmp_path / "new/.ci")
+    command = ["bash", tmp_path / "new/.ci/run", "summary"]
+    listed = subprocess.run(command, capture_output=True, text=True, timeout=HANG).stdout
+    phases = re.findall(r"^(full-\S+) .* NOT RUN$", listed, re.MULTILINE)
+
+    (tmp_path / ".venv-ci").mkdir()
+    (tmp_path / ".venv-ci/.optional").touch()  # so that nothing is installed
+    done, calls = run_phase(tmp_path, phases=phases)
+    assert done.returncode == 0, done.stdout
+
+    pattern = r"test-full ARGS=--part=(\w+) -n \d+ --save-durations=out/ci/full-\1.durations$"
+    assert sorted(re.findall(pattern, calls, re.MULTILINE)) == sorted(PARTS)
+
+
+def test_the_full_target_asks_for_every_case_and_selects_nothing_itself():
+    options = ["--dry-run", "-o", "check", "-o", ".venv/.pepit", "ARGS=--part=rest"]
+    command = ["make", "--no-print-directory", "-C", ROOT, "test-full", *options]
+    variables = {"PATH": os.environ["PATH"]}
+    printed = subprocess.check_output(command, env=variables, text=True, timeout=HANG)
+    pytest_options = "-q -n auto --dist loadgroup --no-loadscope-reorder --part=rest"
+    assert printed == f"MPIDDL_TEST_FULL=1 python -m pytest {pytest_options}\n"
 
 
 def make_environment(root, *options):

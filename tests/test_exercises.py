@@ -116,7 +116,6 @@ def test_6_top_k_needs_error_feedback():
     assert has_numbers(answer(6), demos["off"].error)
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("feedback", [True, False])
 def test_6_a_smaller_step_helps_only_with_error_feedback(feedback):
     edits = [("SIZE = 10_000", "SIZE = 1000"), ("STEPS = 120", "STEPS = 1000")]
@@ -139,7 +138,6 @@ def test_7_the_times_of_a_round():
     assert has_numbers(answer(7), took("ps", 4, 10**6), took(server, 4, 10**6))
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize(
     ("schedule", "network", "digits"),
     [

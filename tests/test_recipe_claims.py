@@ -53,7 +53,6 @@ def test_a_claim_holds_on_a_new_seed_but_not_without_its_mechanism(name):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("name", CLAIMS)
 def test_a_stored_run_can_be_repeated(name):
     claim = runnable_claim(name)

@@ -27,7 +27,20 @@ def test_a_sample_covers_every_value_or_every_pair():
     assert (len(single), covers(single, 1), covers(single, 2)) == (5, True, False)
     assert covers(pairs, 2)
     assert len(pairs) < len(CASES) / 2
-    assert not covers(covering(CASES, "seed", most=4), 1)
+    assert not covers(single[:-1], 1)
+
+
+@pytest.mark.parametrize("pairs", [False, True])
+@pytest.mark.parametrize("options", [[], ["ab"], ["ab", "abc"]], ids=len)
+def test_a_sample_keeps_a_whole_catalogue(options, pairs):
+    catalogue = [f"theorem-{number}" for number in range(20)]
+    cases = list(product(catalogue, *options))
+    assert {cases[index][0] for index in covering(cases, "seed", pairs=pairs)} == {*catalogue}
+
+
+def test_a_sample_has_no_limit_on_its_size():
+    with pytest.raises(TypeError, match="most"):
+        covering(CASES, "seed", most=3)
 
 
 def test_a_sample_depends_on_the_seed_but_not_on_the_order_of_cases():

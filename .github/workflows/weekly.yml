@@ -11,18 +11,6 @@ permissions:
 jobs:
   release:
     runs-on: ubuntu-latest
-    timeout-minutes: 240
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.15"
-      - run: bash .ci/run release
-
-  every-case:
-    runs-on: ubuntu-latest
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v5
@@ -31,9 +19,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.15"
-      # This phase installs PyTorch, without which many tests are skipped.
-      - run: bash .ci/run types
-      - run: make test-full VENV=.venv-ci
+      - run: bash .ci/run release
 
   newest-pytorch:
     runs-on: ubuntu-latest

@@ -74,7 +74,6 @@ USAGE = [
 ]
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize(("argv", "code", "expected"), USAGE)
 def test_only_rank_0_prints_and_all_ranks_share_the_exit_code(argv, code, expected):
     check_usage(launch(3, [*BENCH, *argv], 60), code, expected)
@@ -177,7 +176,6 @@ def test_rank_0_reads_the_network_file(tmp_path):
     assert job.err.count("and beta = SECONDS_PER_BYTE") == 1, job.all
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("ranks", [1, 5])
 def test_any_rank_count_works_and_omitted_variants_are_reported(ranks, tmp_path):
     few = (

@@ -151,7 +151,6 @@ def test_virtual_time_is_reproducible(line):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("line", [*SYNCHRONOUS, *ASYNCHRONOUS, *OTHERS])
 def test_runs_on_256_ranks_are_reproducible(line):
     one, other = (simulate(job(line, 256, compute=pace(3)), NETWORK) for _ in range(2))

@@ -65,7 +65,7 @@ FAULTS = {
 }
 
 
-@pytest.mark.sampled(most=1)
+@pytest.mark.sampled
 @pytest.mark.parametrize("sync", ["asp", "ssp:2", "bsp"])
 @pytest.mark.parametrize("servers", PLACEMENTS)
 @pytest.mark.parametrize("who", FAULTS)
@@ -94,7 +94,6 @@ def test_an_exception_on_one_rank_ends_the_job_with_one_message(run_program, who
     assert job.err.count(f"failed on rank {rank} of 4") == 1, job.all
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize(
     "line", ["asp / ps:servers=1", "ssp:2 / ps", "bsp / gossip:ring", "bsp / allreduce"]
 )
@@ -136,7 +135,6 @@ ON_RANK_2 = {
 }
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("what", ON_RANK_2)
 def test_the_graph_file_of_another_rank_is_ignored(run_program, tmp_path, what):
     job = run_program(
@@ -157,7 +155,6 @@ def test_the_graph_file_of_another_rank_is_ignored(run_program, tmp_path, what):
     assert job.code == 0, job.all
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("level", ["single", "funneled", "serialized"])
 def test_low_thread_levels_are_supported(run_program, level):
     """Neither overlap nor parameter servers need threads."""
@@ -252,7 +249,6 @@ def bench(out: Path, ranks: int, *variants: str) -> Job:
     return launch(ranks, ["-m", "mpiddl.bench", "--full", *small, *named, "--out", str(out)], 120)
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("ranks", [1, 2, 3, 5, 6, 7])
 def test_bench_runs_every_architecture_on_any_number_of_ranks(tmp_path, ranks):
     job = bench(tmp_path, ranks, *ANY_NUMBER, *SERVERS * (ranks > 2), *[HYPERCUBE] * (ranks < 3))
@@ -260,7 +256,6 @@ def test_bench_runs_every_architecture_on_any_number_of_ranks(tmp_path, ranks):
     assert "left out" not in job.out, job.all
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize(
     ("ranks", "variant", "message"),
     [

@@ -57,7 +57,6 @@ ON_ONE_RANK = {  # on rank 1, while the others wait: (statement, exit code, text
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("what", ON_ONE_RANK)
 def test_exit_code_and_message_when_one_rank_stops(run_program, what):
     statement, code, expected = ON_ONE_RANK[what]
@@ -110,7 +109,6 @@ ON_ALL_RANKS = {  # on all ranks: (statement, exit code, text printed once)
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=3)
 @pytest.mark.parametrize("what", ON_ALL_RANKS)
 def test_exit_code_and_message_when_all_ranks_stop(run_program, what):
     statement, code, expected = ON_ALL_RANKS[what]
@@ -154,7 +152,6 @@ mpiddl.run(mpiddl.Run(mpiddl.Variant.parse(
 """
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("before", [(), ("-m", "mpi4py")], ids=["plain", "-m mpi4py"])
 def test_a_user_program_without_a_guard_terminates(run_program, before):
     job = run_program(PROGRAM, *before)

@@ -44,7 +44,7 @@ def irregular_time(worker, step):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=12)
+@pytest.mark.sampled
 @pytest.mark.parametrize("rows", UNEVEN)
 @pytest.mark.parametrize("cell", [*LATE, *TOGETHER])
 def test_uneven_shards_do_not_block_workers(cell, rows):
@@ -399,7 +399,7 @@ def rejection(attempt):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
+@pytest.mark.sampled
 @pytest.mark.parametrize("graph", GRAPHS)
 @pytest.mark.parametrize("weights", ["", ",weights=metropolis"])
 def test_any_rank_count_runs_or_is_rejected_with_a_remedy(graph, weights):
@@ -427,7 +427,6 @@ def test_any_rank_count_runs_or_is_rejected_with_a_remedy(graph, weights):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("n", SIZES)
 def test_any_number_of_workers_runs_on_any_number_of_servers(n):
     for servers in (0, 1, 2, 5, 20):  # 20 servers for 6 entries: most shards are empty
@@ -513,7 +512,7 @@ def diverged(this, seed):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=12)
+@pytest.mark.sampled
 @pytest.mark.parametrize("plan", ["whole", "layerwise"])
 @pytest.mark.parametrize("worker", [0, 3])
 @pytest.mark.parametrize("cell", [*LATE, *TOGETHER])
@@ -597,7 +596,6 @@ def texts(name, options):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=3)
 @pytest.mark.parametrize("component", REGISTRIES)
 def test_any_spec_parses_or_raises_a_configuration_error(component):
     """Invalid specs raise only ConfigurationError; valid ones round-trip and run."""

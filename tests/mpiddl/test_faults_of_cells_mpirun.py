@@ -70,7 +70,6 @@ FAILING = {  # (cell, what fails, the rank)
 }
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("what", FAILING)
 def test_an_exception_on_one_rank_ends_the_job_with_one_message(run_program, what):
     cell, method, culprit = FAILING[what]
@@ -97,7 +96,6 @@ def test_an_exception_on_one_rank_ends_the_job_with_one_message(run_program, wha
     assert job.err.count(f"failed on rank {culprit} of 4") == 1, job.all
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("cell", ["asp / pairwise:ring", "asp / allreduce:quorum=majority"])
 def test_a_killed_rank_ends_the_job(run_program, cell):
     job = run_program(
@@ -114,7 +112,6 @@ def test_a_killed_rank_ends_the_job(run_program, cell):
     assert job.code not in (0, 2), job.all
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("cell", ["asp / pairwise:ring", "asp / allreduce:quorum=solo"])
 def test_ctrl_c_ends_all_ranks(tmp_path, cell):
     endless = f"run(job({cell!r}, rounds=10**6, eval_every=10**6))"
@@ -236,7 +233,6 @@ with mpiddl.guard():
 """
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("cell", ["bsp / d2:./graph.txt", "asp / pairwise:./graph.txt"])
 def test_all_ranks_use_the_graph_of_rank_0(run_program, tmp_path, cell):
     job = run_program(BAD_GRAPH.format(folder=str(tmp_path), cell=cell))
@@ -348,7 +344,6 @@ def test_a_paused_rank_increases_staleness(run_program):
     assert found["ssp:2 / gossip:complete"] == 2, job.all
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("level", ["single", "funneled"])
 def test_low_thread_levels_are_supported(run_program, level):
     job = run_program(

@@ -56,9 +56,9 @@ def test_every_component(part):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("entries", "stride"), [(MEDIUM, 7), (LONG, 23)])
-def test_long_vectors(entries, stride):
-    assert not failures(COMPONENTS[:: sweep(quick=stride, full=1)], count=1, entries=entries)
+@pytest.mark.parametrize("entries", [MEDIUM, LONG])
+def test_long_vectors(entries):
+    assert not failures(COMPONENTS, count=1, entries=entries)
 
 
 @pytest.mark.slow

@@ -195,7 +195,6 @@ def test_replicas_are_bitwise_identical_after_synchronization(line, n):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=6)
 @pytest.mark.parametrize("line", RECURSIONS)
 def test_run_is_reproducible_and_depends_on_its_seed(line):
     problem = problems["iso"](4, seed=6)

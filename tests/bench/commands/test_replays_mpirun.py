@@ -119,7 +119,6 @@ def test_a_replay_mismatch_exits_with_code_1(corrupted):
     assert "Traceback" not in job.err, job.all
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("ranks", [1, 3])
 def test_a_missing_or_corrupt_recording_gets_one_error(corrupted, tmp_path, ranks):
     broken = corrupted(lambda content: content.pop("seed"))
@@ -130,7 +129,6 @@ def test_a_missing_or_corrupt_recording_gets_one_error(corrupted, tmp_path, rank
         assert "Traceback" not in job.err, job.all
 
 
-@pytest.mark.sampled(most=3)
 @pytest.mark.parametrize(
     ("argv", "code", "expected"),
     [

@@ -331,7 +331,6 @@ def test_the_task_needs_a_cluster_because_of_its_small_batch(batch, needs_cluste
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("index", range(4))
 def test_the_commands_of_the_lesson_print_its_tables(tmp_path, index):
     command, shown = re.findall(r"(?s)```bash\n([^`]*)```\n\n```text\n(.*?)```", LESSON)[index]

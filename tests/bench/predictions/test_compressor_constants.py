@@ -77,7 +77,6 @@ def test_the_stated_constant_is_the_proved_one(name, b):
     assert value == pytest.approx(proved, rel=1e-13)
 
 
-@pytest.mark.sampled(most=5)
 @pytest.mark.parametrize("name", CASES)
 def test_mean_and_compression_error_match_the_theory(name):
     """Mean and squared error over many keys match the theory, also for worst-case vectors.

@@ -36,7 +36,6 @@ def test_a_compressor_equals_its_formula(name):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=6)
 @pytest.mark.parametrize("text", OPTIONS)
 def test_so_it_does_with_other_options(text):
     assert_defined(text)

@@ -17,7 +17,6 @@ from bench.rates.judging import RowStudy
 from bench.rates.methods import METHODS
 from bench.rates.packed_problem import BOUND, BOUND_START, Block, PackedProblem
 from mpiddl.variant import Variant
-from tests.sampling import sweep
 from theory.catalogue import THEOREMS
 from theory.curves.guarantees import VIRTUAL_THEOREMS
 from theory.testbed.weights import GradientWeights
@@ -182,9 +181,10 @@ def test_shared_noise_exceeds_the_bound(monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("factor", [-1, 1e-6])
 @pytest.mark.parametrize("plant", [wrong_step_in_the_problem, wrong_step_in_the_library])
-@pytest.mark.parametrize("row", sweep(quick=["Local SGD", "Pipelined SGD", "SSP"], full=[*BY_NAME]))
+@pytest.mark.parametrize("row", BY_NAME)
 def test_a_model_that_climbs_or_stands_still_fails_in_all_cells(monkeypatch, row, plant, factor):
     plant(monkeypatch, factor)
     failed = failures(compared(row))

@@ -34,7 +34,6 @@ from mpiddl.compression.error_feedback import ErrorFeedbackState
 from mpiddl.problems.synthetic import SyntheticProblem
 from mpiddl_extras.claims import nonconvex
 from tests.bench.outputs import run_output
-from tests.sampling import sweep
 from theory.catalogue import THEOREMS
 from theory.curves.draws import Draws
 from theory.curves.guarantees import Guarantee, select_for_any_order, select_theorem
@@ -192,13 +191,9 @@ def test_the_library_runs_under_mpi_where_the_ranks_suffice():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("name", "seed"),
-    sweep(
-        quick=[("Local SGD", 11), ("Local error feedback", 11)],
-        full=[(name, seed) for name in BY_NAME for seed in range(11, 21)],
-    ),
-)
+@pytest.mark.sampled
+@pytest.mark.parametrize("seed", range(11, 21))
+@pytest.mark.parametrize("name", BY_NAME)
 def test_other_seeds_raise_no_false_alarm(name, seed):
     assert rates.reasons(measure_without_mpi(BY_NAME[name], seed)) == []
 
@@ -221,7 +216,7 @@ def test_a_cell_fails_with_its_bound_and_stores_its_own_ratio(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sweep(quick=["ASP", "Gossip"], full=[*BY_NAME]))
+@pytest.mark.parametrize("name", BY_NAME)
 def test_the_power_one_half_fails_for_a_letter_that_has_two_thirds(monkeypatch, name):
     def false_term(*arguments):
         term = proved_term(*arguments)

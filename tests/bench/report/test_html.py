@@ -339,7 +339,6 @@ def test_a_broken_replay_is_named(folder, content):
         write_report(folder)
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("content", [None, "[{]"])
 def test_the_command_prints_one_error_line_and_exits_with_2(folder, content):
     (folder / "table.json").unlink()

@@ -52,13 +52,12 @@ def test_the_lesson_shows_the_table_and_claims_what_it_shows():
     assert min(bert.values()) > 1.9 * records[7].compute
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("workers", [2, 3, 8])
 def test_the_table_holds_on_other_numbers_of_workers(workers):
     assert [record for record in table(workers) if record.verdict != "HOLDS"] == []
 
 
-@pytest.mark.sampled(most=7)
+@pytest.mark.sampled
 @pytest.mark.parametrize("dedicated", [False, True])
 @pytest.mark.parametrize(("model", "workers"), [("vgg16", 3), ("inception3", 5), ("gpt2", 2)])
 @pytest.mark.parametrize("method", METHODS)

@@ -203,7 +203,6 @@ SEPARABLE = [index for index, spec in SPECS.items() if separable(spec)]
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("theorem", sorted({TRIALS[index].theorem for index in SEPARABLE}))
 def test_stacking_leaves_every_trace_bitwise_unchanged(simulated, theorem):
     assert same_alone_and_stacked(simulated, [i for i in SEPARABLE if TRIALS[i].theorem == theorem])

@@ -40,7 +40,7 @@ def test_a_server_that_replies_early_or_late_is_detected(monkeypatch, index, rou
     assert failed(library_result(index))[0] == check
 
 
-@pytest.mark.sampled(most=2)
+@pytest.mark.sampled
 @pytest.mark.parametrize("staleness", [1, 3, inf])
 @pytest.mark.parametrize("speeds", ["random", "slow"])
 def test_the_forced_order_is_the_one_that_the_speeds_produce(simulated, staleness, speeds):

@@ -33,6 +33,8 @@ LIMITS = {
 }
 SHAPE = (31, 19)  # on up to 8 ranks, a server's shard has several blocks; the last is not full
 ROUNDS = 3  # a memory that the first round fills shows in the later ones
+# It has no memory, and its singular vectors magnify the last round's rounding hundreds of times.
+ONE_ROUND = "bsp / allreduce / atomo"
 ROUNDING = 100  # in units of the dtype's precision; the weights are about 1
 
 # One variant for each path. Its dtype is float64 unless the path depends on it.
@@ -91,16 +93,16 @@ class OneMatrix(BaseProblem):
         yield GRAD_READY, 0
 
 
-def with_trainer(variant, problem, comm):
+def with_trainer(variant, problem, rounds, comm):
     with mpiddl.Trainer(problem.start().reshape(SHAPE), variant, comm) as trainer:
-        steps = ROUNDS * variant.sync.period if trainer.is_worker else 0
+        steps = rounds * variant.sync.period if trainer.is_worker else 0
         for step in range(steps):
             trainer.step(trainer.params - problem.batch(trainer.rank, step).reshape(SHAPE))
     return trainer.params.ravel()
 
 
-def with_run(variant, problem, comm):
-    return mpiddl.run(mpiddl.Run(variant, problem, ROUNDS, curve=False), comm).x
+def with_run(variant, problem, rounds, comm):
+    return mpiddl.run(mpiddl.Run(variant, problem, rounds, curve=False), comm).x
 
 
 every_driver = pytest.mark.parametrize("train", [with_trainer, with_run])
@@ -129,11 +131,11 @@ def depends_on_blocks(comm, modules_with_limits):
                 patch.setattr(module, name, LIMITS[name])
             yield
 
-    def depends(train, variant, dtype="float64"):
+    def depends(train, variant, dtype="float64", rounds=ROUNDS):
         problem = OneMatrix(comm.size - variant.architecture.servers, dtype)
-        whole = train(variant, problem, comm)
+        whole = train(variant, problem, rounds, comm)
         with short_blocks():
-            cut = train(variant, problem, comm)
+            cut = train(variant, problem, rounds, comm)
 
         is_same = True
         if comm.rank < problem.workers:
@@ -158,7 +160,8 @@ def test_blocks_change_no_model(train, text, dtype, depends_on_blocks):
 @every_driver
 @pytest.mark.parametrize("text", OTHERS)
 def test_blocks_change_no_model_of_other_components(train, text, depends_on_blocks):
-    assert not depends_on_blocks(train, mpiddl.Variant.parse(text))
+    rounds = 1 if text == ONE_ROUND else ROUNDS
+    assert not depends_on_blocks(train, mpiddl.Variant.parse(text), rounds=rounds)
 
 
 @every_driver

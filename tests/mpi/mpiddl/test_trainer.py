@@ -217,7 +217,6 @@ def test_two_trainers_cannot_share_a_folder(comm, folder):
     assert mpiddl.load_model(folder) == {"params": 1}
 
 
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize(
     "cell", ["ssp:2", "asp / ps", "ssp:1 / gossip:ring", "asp / pairwise:ring"]
 )

@@ -259,7 +259,7 @@ def by_place(event_log):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=3)
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", ANY)
 @pytest.mark.parametrize("ends", [None, (8, 3, 8, 8)])
 def test_replay_reproduces_a_run_on_another_network(line, ends):
@@ -406,7 +406,7 @@ def test_traffic_matches_the_cost_model(n, servers, spare):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", [*ANY, "bsp / ps:servers=1,backup={} / ef+sign / layerwise"])
 @pytest.mark.parametrize("spare", [1, 2])
 def test_non_finite_value_stops_all_ranks(line, spare, monkeypatch):

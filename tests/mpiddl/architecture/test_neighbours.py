@@ -36,7 +36,6 @@ every_line = pytest.mark.parametrize("line", LINES)
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=5)
 @every_line
 def test_result_is_independent_of_delivery_order(line):
     expected = {n: simulate(job(line, n), NETWORK) for n in range(2, 6)}
@@ -123,7 +122,7 @@ def test_graph_with_unequal_rounds_has_no_per_round_cost():
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
+@pytest.mark.sampled
 @pytest.mark.parametrize("channel", ["randk:0.3", "diff+randk:0.3", "diff+topk:0.3", "qsgd:2"])
 @pytest.mark.parametrize("arch", ["gossip", "push_sum"])
 def test_time_varying_neighbours_decode_consistently(channel, arch):

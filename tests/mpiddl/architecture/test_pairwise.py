@@ -338,7 +338,6 @@ def test_outer_optimizer_scales_the_pairwise_update():
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize(("graph", "n"), [("ring", 8), ("complete", 5), ("star", 6), ("path", 2)])
 def test_mean_pairing_matches_the_mixing_matrix(graph, n):
     (mean,) = Pairwise(graph).matrices(n)
@@ -380,7 +379,6 @@ def test_workers_choose_their_peers_independently():
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("graph", ["ring", "complete"])
 def test_heterogeneous_workers_are_unbiased_only_at_equal_speed(graph):
     objective = problems["het"](8, seed=0, sigma2=0.0, zeta2=1.0, spectrum=(0.5, 0.6, 0.8, 1.0))

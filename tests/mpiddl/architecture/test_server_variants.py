@@ -309,7 +309,6 @@ def by_place(event_log):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("line", ANY)
 def test_server_invariants_hold_in_any_delivery_order(line):
     attained = 0
@@ -442,7 +441,7 @@ def test_non_finite_value_stops_all_ranks(line, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=3)
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", ["bsp / easgd:0.7 / identity / layerwise", *ANY[1::2], ANY[8]])
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 @device_draws()

@@ -197,7 +197,6 @@ def test_pipe_sgd_uses_the_step_size_of_the_applied_round():
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize(
     "line",
     [
@@ -401,7 +400,6 @@ def priced(run, event_log):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("line", EAGER)
 def test_eager_sgd_invariants_hold_in_any_delivery_order(line):
     attained = 0
@@ -507,7 +505,7 @@ def same(one, other):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", EAGER)
 @pytest.mark.parametrize("n", [2, 3, 5])
 @pytest.mark.parametrize("ended", [False, True])

@@ -116,7 +116,6 @@ def distance_to_optimum(variant, rounds, workers=8):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("graph", ["ring", "exponential", "one_peer_exponential", "star"])
 def test_converges_on_heterogeneous_data_where_gossip_stalls(graph):
     slow = case(graph).replace("sgd:0.125", "sgd:0.05")

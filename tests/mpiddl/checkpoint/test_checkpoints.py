@@ -103,7 +103,6 @@ def catalogue():
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=12)
 @pytest.mark.parametrize("variant", sorted(set(catalogue())))
 def test_every_recipe_compressor_and_optimizer_resumes(variant, tmp_path):
     job = job_of(variant)

@@ -176,7 +176,7 @@ def test_training_continues_as_if_nothing_had_changed(variant, before, after, tm
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=6)
+@pytest.mark.sampled
 @pytest.mark.parametrize(("before", "after"), [(4, 2), (2, 3)])
 @pytest.mark.parametrize(
     "variant",
@@ -347,7 +347,7 @@ def test_a_plugin_with_state_is_refused_by_name(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=6)
+@pytest.mark.sampled
 @pytest.mark.parametrize("workers", [2, 4])
 @pytest.mark.parametrize("index", range(len(VARIANTS)), ids=VARIANTS)
 def test_a_released_checkpoint_resumes_on_another_size(index, workers, tmp_path, monkeypatch):

@@ -74,7 +74,7 @@ def spread(architecture, schedule, seed):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=20)
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("schedule", ["whole", "layerwise"])
 @pytest.mark.parametrize("architecture", ARCHITECTURES)

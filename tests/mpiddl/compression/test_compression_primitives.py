@@ -79,7 +79,7 @@ def test_scaling_by_powers_of_two_is_exact(dtype):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
+@pytest.mark.sampled
 @pytest.mark.parametrize("dither", DITHERS)
 @pytest.mark.parametrize(("dtype", "levels"), [(np.float32, 1), (np.float32, 127), (np.float64, 4)])
 def test_stochastic_rounding_is_unbiased_and_preserves_integers(dither, dtype, levels):

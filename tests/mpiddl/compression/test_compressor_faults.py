@@ -38,7 +38,6 @@ def job(channel, objective, clocks=8):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=6)
 @every_compressor
 def test_non_finite_value_stops_all_ranks(compressor):
     for channel in texts(compressor):
@@ -49,7 +48,6 @@ def test_non_finite_value_stops_all_ranks(compressor):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=4)
 @pytest.mark.filterwarnings("error", "ignore::mpiddl.architecture.excess.TrafficWarning")
 @every_compressor
 def test_rank_with_zero_gradients_receives_other_updates(compressor):
@@ -89,7 +87,6 @@ def test_unsupported_dtype_is_rejected_by_name(dtype):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=4)
 @pytest.mark.parametrize(
     "cell",
     [

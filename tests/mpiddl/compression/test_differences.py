@@ -32,7 +32,6 @@ def distances(channel, clocks, rate=0.1, n=3):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize(
     "channel",
     ["diff+topk:0.25", "diff+sign", "diff+randk:0.25", "diff+qsgd:1", "diff+fp16", "diana+qsgd:1"],
@@ -102,7 +101,7 @@ def test_downlink_difference_compression_is_double_squeeze(method, code):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=6)
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", LINES)
 @pytest.mark.parametrize("n", [1, 3])
 def test_replicas_are_bitwise_identical_and_reproducible(line, n):
@@ -121,7 +120,7 @@ def test_zero_gradients_leave_the_model_unchanged(line):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=4)
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", LINES)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 @device_draws()

@@ -27,7 +27,6 @@ def stored_vectors(text, state):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=12)
 @pytest.mark.parametrize(
     "compressor", [name for name in COMPRESSORS if name != "signs"]
 )  # a bit has no 0

@@ -53,7 +53,7 @@ def worst_z(compressor, v, times=DRAWS):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=6)
+@pytest.mark.sampled
 @unbiased
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 def test_compressor_is_unbiased(compressor, dtype):
@@ -105,7 +105,6 @@ def mean_error2(compressor, v, senders, draws=1000):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=3)
 @unbiased
 def test_errors_of_independent_senders_average_out(compressor):
     quality, n = compressor.error_bound(B), 5
@@ -114,7 +113,6 @@ def test_errors_of_independent_senders_average_out(compressor):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("ratio", [0.1, 0.5])
 def test_shared_mask_errors_are_dependent_and_do_not_average_out(ratio):
     shared, private = RandK(ratio, "shared"), RandK(ratio)
@@ -135,7 +133,6 @@ def test_randk_attains_its_variance_bound_on_every_vector(compressor):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("b", [1, 4, 25, 100])
 def test_one_level_qsgd_attains_its_variance_bound_on_equal_magnitudes(b):
     v = np.where(np.arange(b) % 2, 1.0, -1.0)

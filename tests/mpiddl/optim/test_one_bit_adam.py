@@ -71,7 +71,6 @@ def test_second_moment_is_frozen_and_momenta_are_averaged_after_warmup(objective
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("name", ["zero_one_adam", "one_bit_adam"])
 def test_one_bit_converges_like_full_precision(name, objective):
     sent = recipes[name](rate=0.02)
@@ -84,7 +83,6 @@ def test_one_bit_converges_like_full_precision(name, objective):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("seen", [0, 1])
 def test_entry_without_gradients_does_not_explode(seen, objective, monkeypatch):
     """The gradient is zero throughout, or until the second moment is frozen."""

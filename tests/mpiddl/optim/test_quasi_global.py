@@ -42,7 +42,7 @@ CASES = [
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=10)
+@pytest.mark.sampled
 @pytest.mark.parametrize("line", CASES)
 @pytest.mark.parametrize("n", SIZES)
 @pytest.mark.parametrize("factor", ["", "@sqrt"])

@@ -111,8 +111,8 @@ def test_sorting_by_label_increases_heterogeneity(name):
 # Heterogeneity ---------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled(most=1)
 @every
+@pytest.mark.slow
 def test_zeta2_sets_the_heterogeneity_without_changing_the_objective(name):
     shifted, plain = build(name, 5, zeta2=2.5), build(name, 5)
     for x in points(plain, 3):
@@ -187,8 +187,8 @@ def violated_constants(problem: Any, known: Constants, scales: tuple[float, ...]
     return found
 
 
-@pytest.mark.sampled(most=1)
 @every
+@pytest.mark.slow
 def test_constants_hold_and_tighter_ones_fail(name):
     problem = build(name, 3, zeta2=0.5)
     known, scales = problem.constants, (1e-3, 1.0, 100.0)
@@ -367,7 +367,6 @@ def test_network_initialization_is_independent_of_the_worker_count():
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 def test_network_learns_with_32_workers_of_16_rows(dtype):
     problem = build("digits_mlp", 32, dtype=dtype)

@@ -168,7 +168,6 @@ def test_f_is_the_mean_of_the_workers_objectives(name, options):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=6)
 @but_models
 def test_noise_has_zero_mean_and_the_stated_variance(name, options):
     problem = build(name, options)
@@ -185,7 +184,6 @@ def test_noise_has_zero_mean_and_the_stated_variance(name, options):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=16)
 @every_problem
 def test_batches_are_determined_by_worker_step_and_seed(name, options):
     problem, again = build(name, options), build(name, options)
@@ -263,7 +261,6 @@ def test_nan_propagates(name, options):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=10)
 @but_models
 def test_constants_hold_for_every_worker_at_random_points(name, options):
     problem = build(name, options)
@@ -291,8 +288,8 @@ def test_constants_hold_for_every_worker_at_random_points(name, options):
                 assert problem.loss(x) >= known.f_star
 
 
-@pytest.mark.sampled(most=12)
 @but_models
+@pytest.mark.slow
 def test_minimum_is_where_the_gradient_vanishes(name, options):
     for dtype in (np.float64, np.float32):
         problem = build(name, {**options, "dtype": dtype})
@@ -362,7 +359,6 @@ def test_shifts_are_the_slowest_fourier_mode_of_the_ring():
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("name", SYNTHETIC)
 def test_noise_is_white_and_independent_of_the_other_workers(name):
     problem = problems[name](2, 3, sigma2=4.0, zeta2=0.0)

@@ -37,7 +37,6 @@ def test_every_recipe_has_a_description_and_a_source():
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=16)
 @pytest.mark.parametrize(
     ("one", "other"),
     [

@@ -20,6 +20,8 @@ STEPS = {SMALL: 144, LARGE: 48}
 SCALES = 3, 1, 0.3, 0.1  # of a recipe's default step size
 # In place of the default of 0.001, which suits runs of many more rounds than these.
 CENTRES = {name: 0.003 for name in recipes if "_loco_" in name}
+# These steps move every entry equally far, so the large network needs shorter ones.
+LARGE_OPTIONS = {"signum": {"centre": 0.0005}, "fedadam": {"outer": 0.003}}
 MIN_ACCURACY = 0.85  # on sorted shards; the digits are so easy that averaging once gives 0.76
 
 pytestmark = [
@@ -34,9 +36,9 @@ def network(hidden, sort=False):
     return problem("digits_mlp", workers=4, hidden=hidden, **options)
 
 
-def candidates(name, **options):
+def candidates(name, centre=None, **options):
     """Return the recipe at each step size."""
-    centre = CENTRES.get(name, recipes.parameters(name)["rate"].default)
+    centre = centre or CENTRES.get(name, recipes.parameters(name)["rate"].default)
     rate, at, schedule = str(centre).partition("@")
     return [recipes[name](f"{float(rate) * scale:g}{at}{schedule}", **options) for scale in SCALES]
 
@@ -71,7 +73,6 @@ def learns_sorted_shards(variants):
     return any(accuracy >= MIN_ACCURACY for accuracy in accuracies)
 
 
-@pytest.mark.sampled(most=8)
 @pytest.mark.parametrize("name", list(recipes))
 def test_recipe_trains_a_small_network(name):
     variants = candidates(name)
@@ -79,15 +80,9 @@ def test_recipe_trains_a_small_network(name):
     assert learns_sorted_shards(variants)
 
 
-@pytest.mark.sampled(most=2)
-@pytest.mark.parametrize("name", [name for name in recipes if name != "ecq_sgd"])
+@pytest.mark.parametrize("name", list(recipes))
 def test_recipe_trains_a_large_network(name):
-    assert keeps_up(candidates(name), LARGE)
-
-
-def test_ecq_sgd_trains_a_large_network():
-    """It is never left out of the sample, since its compensation depends on the size."""
-    assert keeps_up(candidates("ecq_sgd"), LARGE)
+    assert keeps_up(candidates(name, **LARGE_OPTIONS.get(name, {})), LARGE)
 
 
 def test_workers_that_average_only_once_fail():

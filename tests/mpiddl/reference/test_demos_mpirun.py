@@ -34,7 +34,6 @@ ALONE = dict.fromkeys(PROGRAMS, ("    train(comm,", "    train(MPI.COMM_SELF,"))
     "stale_gossip": ("sum(models)", "2 * y"),
     "choco_sgd": ("x += gamma *", "x += 0 *"),
 }
-RUN_ALONE = sweep(quick=["ring_allreduce", "ssp_server", "wait_free_backprop"], full=PROGRAMS)
 COURSE = "".join(page.read_text("utf-8") for page in sorted(ROOT.glob("docs/course/[1-9]-*.md")))
 SHOWN = re.findall(r"-np 4 python -m mpiddl\.reference\.(.*)\n```\n\n```text\n([^`]*)", COURSE)
 SHOWN = [pair for pair in SHOWN if pair[0] != "schedules"]  # see test_schedule_programs.py
@@ -42,8 +41,8 @@ SHOWN = [pair for pair in SHOWN if pair[0] != "schedules"]  # see test_schedule_
 
 @pytest.fixture(scope="module")
 def on_four_ranks():
-    runs = {command: [command] for command in (*RUN_ALONE, *dict(SHOWN))}
-    return run_demos(4, runs | {(name, "alone"): [name, ALONE[name]] for name in RUN_ALONE})
+    runs = {command: [command] for command in (*PROGRAMS, *dict(SHOWN))}
+    return run_demos(4, runs | {(name, "alone"): [name, ALONE[name]] for name in PROGRAMS})
 
 
 @pytest.fixture(scope="module", params=sweep(quick=[3], full=[3, 5]))
@@ -66,7 +65,7 @@ def test_the_printed_bytes_are_those_of_the_messages(on_other_ranks, command):
     assert demo.numbers("bytes")[0] == pytest.approx(counted, abs=0.5)
 
 
-@pytest.mark.parametrize("name", RUN_ALONE)
+@pytest.mark.parametrize("name", PROGRAMS)
 def test_a_demo_is_far_worse_without_communication(on_four_ranks, name):
     whole, alone = on_four_ranks[name], on_four_ranks[name, "alone"]
     if name == "wait_free_backprop":

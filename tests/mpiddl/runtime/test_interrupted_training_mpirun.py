@@ -75,7 +75,6 @@ def assert_resumes(interface, text, folder, after):
     assert digest == sha256(expected).hexdigest()
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize(("interface", "variant"), [("run", SERVED), ("Trainer", PIPELINED)])
 def test_resume_after_kill_9_at_random_moments(interface, variant, tmp_path):
     for attempt in range(sweep(quick=1, full=5)):
@@ -208,7 +207,7 @@ else:
 """
 
 
-@pytest.mark.sampled(most=1)
+@pytest.mark.sampled
 @pytest.mark.parametrize("interface", ["run", "Trainer"])
 @pytest.mark.parametrize(
     "variant",
@@ -230,7 +229,7 @@ def test_a_timeout_names_the_frozen_rank_and_its_host(interface, variant, reques
     assert f"Held up by rank 1 on host {socket.gethostname()} (" in job.err, job.all
 
 
-@pytest.mark.sampled(most=1)
+@pytest.mark.sampled
 @pytest.mark.parametrize("interface", ["run", "Trainer"])
 @pytest.mark.parametrize("variant", ["asp / ps:servers=1", "bsp / ps:servers=1"])
 def test_no_timeout_while_another_worker_trains(interface, variant, tmp_path):

@@ -34,7 +34,6 @@ def job(line, n, clocks=3, rule="sgd:0.1", **options):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("n", [1, 2, 3, 5])
 def test_uncompressed_result_is_independent_of_the_schedule(n):
     for where, rule in (
@@ -84,7 +83,6 @@ def orders(line):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("line", CREDITED)
 def test_credit_never_deadlocks(line):
     for run, found in orders(line):
@@ -144,7 +142,6 @@ def timed(seed, tmp_path, clocks=4):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=3)
 @pytest.mark.parametrize("seed", range(6))
 def test_step_times_match_predictions_and_planned_is_fastest(seed, tmp_path):
     seconds, layout, times = timed(seed, tmp_path)

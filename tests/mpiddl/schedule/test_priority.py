@@ -39,7 +39,7 @@ def late_step(architecture, schedule, seconds, network=None):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=4)
+@pytest.mark.sampled
 @pytest.mark.parametrize("speeds", SPEEDS)
 @pytest.mark.parametrize("architecture", LINKS)
 def test_uneven_workers_keep_the_gain_only_in_a_shared_order(architecture, speeds, monkeypatch):
@@ -51,7 +51,6 @@ def test_uneven_workers_keep_the_gain_only_in_a_shared_order(architecture, speed
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("architecture", LINKS)
 def test_equal_workers_with_costly_messages_lose_nothing_by_it(architecture, monkeypatch):
     costly = mpiddl.Network(1e-3, 6e-6)

@@ -44,7 +44,6 @@ def test_slow_delays_only_the_given_worker():
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("text", ["lognormal:1.0", "intermittent:1.0,chance=0.5"])
 def test_draws_depend_on_seed_worker_and_step_alone(text):
     assert np.array_equal(times(text), times(text)[:SAMPLE])
@@ -54,7 +53,6 @@ def test_draws_depend_on_seed_worker_and_step_alone(text):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("text", EXAMPLES.values())
 def test_vectorized_sampling_has_the_same_distribution(text):
     model = parse(text, 0).model

@@ -117,7 +117,6 @@ def test_a_wrong_power_is_contradicted(name, order, given):
     assert str(check_rate(name, order, given)).startswith("CONTRADICTED")
 
 
-@pytest.mark.sampled(most=3)
 @pytest.mark.parametrize("name", SUBJECTS)
 def test_no_method_is_as_fast_as_gradient_descent(name):
     assert check_rate(name, "1/T", "iid").verdict == "CONTRADICTED"

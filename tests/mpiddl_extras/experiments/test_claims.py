@@ -63,7 +63,7 @@ from mpiddl_extras.experiments.time_to_target import TimeToTarget
 from mpiddl_extras.experiments.unbiased_noise import CompressedRuns, SharedMask, UnbiasedNoise
 from mpiddl_extras.experiments.wall_clock import WallClock
 from mpiddl_extras.experiments.worst_case import WorstCase
-from tests.sampling import FULL, sweep
+from tests.sampling import sweep
 from theory.catalogue import THEOREMS
 from theory.communication.mixing import lam
 from theory.theorem import Theorem
@@ -96,18 +96,6 @@ def judged(simulated):
     )
 
 
-# Slow claims whose code their negative controls also execute, and further controls with long
-# runs of their own. Every kind of claim keeps a control in `make test`.
-LONG = {
-    *("convergence_error_feedback", "speedup_all_architectures", "convergence_tuned_step"),
-    *("time_to_target", "time_to_target_gossip", "shared_mask_variance"),
-    *("majority_vote", "compression_variance", "convergence_decreasing_step"),
-    *("linear_speedup", "loss_at_equal_bytes", "critical_period"),
-    *("the top-k step does not depend on T", "four local steps count as one"),
-    *("the largest entries are sent", "one level is sent, eight are claimed"),
-}
-
-
 def evaluated_theorems(monkeypatch) -> set[str]:
     """Return a set that collects the theorems whose bound or rate is used from now on."""
     names = set()
@@ -126,9 +114,7 @@ def grouped(claim: Claim, *values: object, id: str) -> object:
     return pytest.param(*values, marks=pytest.mark.xdist_group(type(claim).__name__), id=id)
 
 
-@pytest.mark.parametrize(
-    "name", [grouped(claims[name], name, id=name) for name in OWN_RUNS if FULL or name not in LONG]
-)
+@pytest.mark.parametrize("name", [grouped(claims[name], name, id=name) for name in OWN_RUNS])
 def test_a_claim_holds_and_its_plot_data_is_valid(judged, name, monkeypatch):
     evaluated = evaluated_theorems(monkeypatch)
     verdict = judged(claims[name])
@@ -216,11 +202,7 @@ CONTROLS = {
 
 @pytest.mark.parametrize(
     "claim",
-    [
-        grouped(claim, claim, id=what)
-        for what, claim in CONTROLS.items()
-        if FULL or what not in LONG
-    ],
+    [grouped(claim, claim, id=what) for what, claim in CONTROLS.items()],
 )
 def test_a_negative_control_fails(judged, claim, monkeypatch):
     monkeypatch.setattr(
@@ -235,7 +217,6 @@ def test_all_ef_compressors_reach_a_lower_loss_at_equal_bytes(judged):
     assert verdict.decision is Decision.HOLDS, verdict
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("name", ["speedup_all_architectures", "time_to_target_gossip"])
 def test_gossip_that_does_not_mix_fails(simulated, monkeypatch, name):
     monkeypatch.setattr(speedup_of_cells, "QUICK_SIZES", (5, 10))
@@ -259,8 +240,7 @@ def test_a_ratio_is_shown_beside_its_slack(judged):
 
 
 def test_every_kind_of_claim_has_a_negative_control():
-    always = [claim for what, claim in CONTROLS.items() if what not in LONG]
-    assert {type(claim) for claim in always} == {type(claims[name]) for name in OWN_RUNS}
+    assert {type(claim) for claim in CONTROLS.values()} == {type(claims[name]) for name in OWN_RUNS}
 
 
 @pytest.mark.sampled
@@ -305,7 +285,6 @@ def test_one_seed_leaves_a_claim_about_noise_undecided(judged):
     assert judged(ErrorFeedback(), replace(BUDGET, seeds=1)).decision is Decision.UNDECIDED
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("name", NETWORKS)
 def test_costs_are_exact_on_every_network(judged, name):
     budget = replace(BUDGET, network=NETWORKS[name].network)

@@ -85,8 +85,14 @@ def check_scripts(*names, ranks, folder):
 
 @needs_torch
 def test_the_checks_on_three_ranks(tmp_path):
-    names = "checks", "like_torchrun", "local_steps", "copies", "generated", "uneven"
+    names = "checks", "like_torchrun", "local_steps", "copies", "generated"
     check_scripts(*names, ranks=3, folder=tmp_path)
+
+
+@pytest.mark.slow
+@needs_torch
+def test_uneven_workers_on_three_ranks(tmp_path):
+    check_scripts("uneven", ranks=3, folder=tmp_path)
 
 
 @pytest.mark.slow

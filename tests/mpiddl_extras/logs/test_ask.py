@@ -7,7 +7,6 @@ import pytest
 from mpiddl_extras.logs.bound import STABILITY_MEASURES, Bound
 from mpiddl_extras.logs.constants import parse_constants
 from tests.mpiddl_extras.logs.theorem_constants import VALUES, constants
-from tests.sampling import FULL
 from theory.__main__ import main
 from theory.catalogue import THEOREMS
 from theory.questions.ask import ask
@@ -44,13 +43,7 @@ def test_a_gradient_bound_can_replace_the_heterogeneity_of_fedpaq():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name",
-    [
-        name
-        for name, theorem in THEOREMS.items()
-        if theorem.measure not in STABILITY_MEASURES
-        if FULL or name.startswith(("bsp", "post"))
-    ],
+    "name", [name for name in THEOREMS if THEOREMS[name].measure not in STABILITY_MEASURES]
 )
 def test_the_answer_reaches_the_target_and_fewer_iterations_do_not(name):
     answer, theorem = ask(name, 0.01, **constants(name)), THEOREMS[name]

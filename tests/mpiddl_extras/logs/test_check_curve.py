@@ -98,7 +98,7 @@ def test_a_tight_bound_holds_and_a_higher_floor_fails(theorem, column):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
+@pytest.mark.sampled
 @pytest.mark.parametrize("d", [1, 3, 30])
 @pytest.mark.parametrize("sigma2", [1, 1000])
 def test_a_permitted_floor_never_fails(d, sigma2):
@@ -135,13 +135,18 @@ def test_the_average_covers_unlogged_steps():
     assert running_mean(steps, steps) == pytest.approx((steps + 1) / 2)
 
 
+# For the theorems whose conditions exclude the step size 0.005.
+SMALLER_STEPS = {
+    **dict.fromkeys(("async-convex", "async-nonconvex", "async-sc-gap"), 0.003),
+    **dict.fromkeys(("choco-nonconvex", "choco-convex-similar", "choco-sc-similar"), 1e-4),
+}
+
+
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("name", THEOREMS)
 def test_every_theorem_tells_convergence_from_divergence(name):
     columns = ("loss", "grad_norm2", "distance2", "consensus")
-    # The limit of these two falls with gc.
-    step = 1e-4 if name in ("choco-nonconvex", "choco-convex-similar") else 0.005
+    step = SMALLER_STEPS.get(name, 0.005)
     for values in ({"f_star": 0}, constants(name) | {"gam": step, "f_star": 0}):
         for y, expected in ((0.4**t, "HOLDS"), (1.01**t, "FAILS")):
             finding, _ = check(logged(**dict.fromkeys(columns, y)), name, **values)
@@ -150,7 +155,6 @@ def test_every_theorem_tells_convergence_from_divergence(name):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("name", ["squares", "logistic", "tanh", "relu"])
 def test_pytorch_runs(name):
     pytest.importorskip("torch")

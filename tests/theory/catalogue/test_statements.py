@@ -99,7 +99,6 @@ def test_only_a_remainder_of_zero_is_printed_as_divisibility(remainder):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=4)
 @pytest.mark.parametrize("name", THEOREMS)
 def test_subs_takes_the_name_of_every_symbol(name):
     theorem = THEOREMS[name]

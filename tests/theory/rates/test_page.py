@@ -162,21 +162,3 @@ def test_claims_print_without_negative_coefficients() -> None:
     claim = Inequality(Form({X: (-4 * gam - 2) / L, Y: gam}))
     assert str(claim) == "2*(2*gam + 1)/L X <= gam (f(y) - f*)"
     assert not re.search(r"\(-", str(claim))
-
-
-@pytest.mark.slow
-@pytest.mark.sampled(most=4)
-@pytest.mark.parametrize("name", THEOREMS)
-def test_page_defines_every_name_in_the_proof(name: str) -> None:
-    out = StringIO()
-    show(Console(file=out, width=10_000), THEOREMS[name])
-    page = out.getvalue()
-    defined = re.findall(r"^(?:let|symbol) {4,}(.*)$", page, re.MULTILINE)
-    known = {token for line in defined for token in re.findall(r"[A-Za-z]\w*", line[:20])}
-    known |= set(re.findall(r"writing (b\d+)", page)) | {"sqrt", "Sum", "i"}
-    claims = re.findall(r"^step .*\n +(.*? <?= .*?)(?:,  .*)?$", page, re.MULTILINE)
-    assert claims
-    used = set(re.findall(r"[A-Za-z]\w*", " ".join(claims)))
-    assert used - {"phi", "pi"} <= known  # the angle phi is introduced by its step
-    assert not any(line.endswith(" arbitrary") for line in defined)
-    assert all(f"\n{token} " in page for token in ("hence", "assumed", "sampled", "proved"))

@@ -106,21 +106,35 @@ def test_a_new_theorem_fills_its_cell_and_no_other():
     )
 
 
-def largest_ratio(value, terms) -> float:
+MAX_CONSTANT = 1000
+# With gc = (1 - lam) delta / 16, the first has the constant 5 (128/3)^2 = 9,102.
+LARGER_CONSTANTS = {"choco-sc-gap": 9200, "choco-sc-similar": 235_000}
+
+
+def without_exponential_term(theorem):
+    """Return the part of the tuned bound whose order the table of rates takes."""
+    terms = sp.Add.make_args(theorem.expand(theorem.tuned.value))
+    return sp.Add(*(x for x in terms if not falls_exponentially(x, theorem.tuned.decays)))
+
+
+def largest_ratio(value, terms, largest=1e8) -> float:
     variables = sorted(symbol_names(value) - {"T"})
-    ranges = [(1e-6, 1e6) if x in ("sigma", "zeta", "G") else (2, 1e8) for x in variables]
+    ranges = [(1e-6, 1e6) if x in ("sigma", "zeta", "G") else (2, largest) for x in variables]
     points = (dict(zip(["T", *variables], x, strict=True)) for x in product((10, 1e40), *ranges))
     return max(evaluate(value, point) / evaluate(sp.Add(*terms), point) for point in points)
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("name", [x for x in THEOREMS if THEOREMS[x].tuned and x != "dcd-psgd"])
 def test_an_order_bounds_its_rate_up_to_a_constant(name):
     """dcd-psgd is undefined for large omega; the table only names it."""
     theorem, gc = THEOREMS[name], (1 - symbol("lam")) * symbol("delta") / 16
-    value = rescale(theorem.expand(theorem.tuned.value).subs(symbol("gc"), gc))
-    assert 0.1 < largest_ratio(value, order(value)) < 1000
+    value = rescale(without_exponential_term(theorem).subs(symbol("gc"), gc))
+    ratio = largest_ratio(value, order(value))
+    assert 0.1 < ratio < LARGER_CONSTANTS.get(name, MAX_CONSTANT)
+
+    # A missing power, however small, would let the ratio grow with the parameters.
+    assert ratio < 1.5 * largest_ratio(value, order(value), largest=1e4)
 
 
 @pytest.mark.slow
@@ -128,8 +142,7 @@ def test_no_convention_makes_a_term_vanish():
     generic = {symbol(name): sp.Integer(value) for name, value in [("L", 5), ("mu", 3), ("a", 7)]}
     for theorem in THEOREMS.values():
         if theorem.tuned and "mu" in theorem.symbol_names:
-            terms = sp.Add.make_args(theorem.expand(theorem.tuned.value))
-            value = sp.Add(*(x for x in terms if not falls_exponentially(x, theorem.tuned.decays)))
+            value = without_exponential_term(theorem)
             assert order(rescale(value)) == order(rescale(value.xreplace(generic))), theorem.name
     assert symbol("T") ** -2 in order(rescale(THEOREMS["bsp-sc-decreasing"].bound))
 

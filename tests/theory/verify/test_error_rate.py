@@ -36,14 +36,14 @@ def test_the_miss_probability_agrees_with_sampling():
     assert missed > 0.1
 
 
-@pytest.mark.sampled(most=6)
+@pytest.mark.slow
 @pytest.mark.parametrize("trial", [t for t in TRIALS if not error_rate.is_random(t)], ids=label)
 def test_a_trial_with_few_seeds_does_not_depend_on_them(trial):
     gradients = simulate(replace(trial, seeds=2)).gradients
     np.testing.assert_allclose(gradients[0], gradients[1], rtol=1e-12, atol=1e-15)
 
 
-@pytest.mark.sampled(most=3)
+@pytest.mark.slow
 @pytest.mark.parametrize("trial", CONTROLS, ids=label)
 def test_a_negative_control_has_the_effect_that_the_seeds_assume(trial):
     trial = replace(error_rate.with_required_seeds(trial), as_implemented=True, draws=Draws(10**6))

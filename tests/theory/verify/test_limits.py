@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+import sympy as sp
 
 from theory.catalogue import THEOREMS
 from theory.statement import Relation
@@ -22,6 +23,9 @@ LIMITS = [
 
 SHORT = (gam * L <= 1,)
 
+QUARTER = sp.Rational(1, 4)
+FOUR_TIMES_THE_TARGET = {("async-sc-gap", "bsp-sc-gap")}  # its terms are 4 and 6 times as large
+
 # Values at which each reduction is also checked numerically.
 POINT = {"n": 6, "T": 24, "H": 3, "gam": 0.01, "L": 1.0, "mu": 0.2, "Delta": 1.0, "R2": 2.0}
 POINT |= {"Lmax": 2.0, "ss": 0.7, "omega": 1.5, "Ltil": 1.2, "G0": 0.7}
@@ -40,13 +44,17 @@ def number(theorem, substitution):
     return theorem.at(**POINT | moved)
 
 
+def both_bounds(theorem, limit):
+    """Return the bound at POINT after the limit, and that of the limit's target."""
+    target = limit.substitution if limit.target_values is None else limit.target_values
+    return number(theorem, limit.substitution), number(THEOREMS[limit.to], target)
+
+
 @pytest.mark.slow
-@pytest.mark.sampled(most=10)
 @pytest.mark.parametrize(("theorem", "limit"), LIMITS)
 def test_reduction_is_proved_and_holds_numerically(theorem, limit):
     assert reduction_failure(theorem, limit) == ""
-    target = limit.substitution if limit.target_values is None else limit.target_values
-    left, right = number(theorem, limit.substitution), number(THEOREMS[limit.to], target)
+    left, right = both_bounds(theorem, limit)
     if limit.relation is Relation.EQUALS:
         assert left == pytest.approx(right, rel=1e-12)
     else:
@@ -54,14 +62,18 @@ def test_reduction_is_proved_and_holds_numerically(theorem, limit):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=16)
 @pytest.mark.parametrize(("theorem", "limit"), LIMITS)
 def test_scaled_bound_fails_the_reduction(theorem, limit):
-    wrong = replace(theorem, bound=2 * theorem.bound)
+    left, right = both_bounds(theorem, limit)
+    just_below_target = sp.Rational(f"{0.999 * right / left:.4g}")
+    factors = [just_below_target]
     if limit.relation is Relation.EQUALS:
-        assert reduction_failure(wrong, limit)
-    else:
-        assert reduction_failure(replace(theorem, bound=theorem.bound / 4), limit)
+        factors.append(1 / just_below_target)
+    elif just_below_target < QUARTER and (theorem.name, limit.to) not in FOUR_TIMES_THE_TARGET:
+        factors.append(QUARTER)  # the bounds are closer elsewhere than at POINT
+
+    for factor in factors:
+        assert reduction_failure(replace(theorem, bound=factor * theorem.bound), limit), factor
 
 
 @pytest.mark.parametrize(

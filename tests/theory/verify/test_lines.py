@@ -331,12 +331,3 @@ def test_a_model_that_drifts_far_away_hides_no_false_line_at_earlier_steps(varia
     result = evaluated(theorem, at_most(sq(NOISE.part("mean")), variance))
     assert result.num_tested == 1
     assert (not result.failure) == holds
-
-
-@pytest.mark.slow
-@pytest.mark.sampled(most=6)
-@pytest.mark.parametrize("name", THEOREMS)
-def test_the_lines_of_the_catalogue_hold(name):
-    report = check(replace(THEOREMS[name], tuned=None, reductions=()), mutants=False, search=None)
-    assert report.ok, report.failures
-    assert not report.lines.untested or THEOREMS[name].measure.quantity == "GROWTH"

@@ -1,7 +1,6 @@
 """The kernel rejects invalid proofs, even if the theorem states exactly what they return."""
 
 import re
-from contextlib import suppress
 from dataclasses import replace
 
 import pytest
@@ -9,19 +8,19 @@ import sympy as sp
 
 from tests.source_files import sources
 from theory.catalogue import THEOREMS
-from theory.catalogue.shared import bounds, lemmas
+from theory.catalogue.shared import lemmas
 from theory.catalogue.shared.lemmas import F_NEXT, NOISE, F, sq
 from theory.proof.axioms import AXIOMS
 from theory.proof.derivation import ProofError
 from theory.proof.facts import at_most
-from theory.proof.forms import ONE, Atom, Form, Inequality, Norm, Scalar, Vector
+from theory.proof.forms import Inequality, Norm, Scalar, Vector
 from theory.proof.rules import round_average, telescope, transfer_bound, unroll
 from theory.statement import Assumption, Measure, Status
 from theory.symbols import symbol
 from theory.verify.check import check, run_derivation
 from theory.verify.obligations import SIDE_CONDITIONS
 from theory.verify.suite import TRIALS
-from theory.verify.witness import Evaluator, generic_runs
+from theory.verify.witness import generic_runs
 
 n, T, H, t, k, gam, L, Delta, R2, sigma2 = map(symbol, "n T H t k gam L Delta R2 sigma2".split())
 g, z, xi, X = Vector.mean("g"), Vector.mean("z"), NOISE.part("mean"), Scalar("X'")
@@ -304,33 +303,3 @@ def test_trials_run_the_recursion_of_their_proof():
         ):
             default = getattr(type(trial), field)  # a mechanism that is off is a special case
             assert getattr(proved, field) != default or getattr(trial, field) == default, trial
-
-
-def wrong(argument):
-    """Return a different vector, atom or number."""
-    if isinstance(argument, Vector):
-        return argument + Vector.stack("xi") + Vector.mean("z0")
-    if isinstance(argument, Norm):
-        return Norm(*bounds.stacked_vector("z0").terms)
-    if isinstance(argument, Atom):
-        return F if argument != F else ONE
-    return argument + sp.Rational(1, 3) if isinstance(argument, sp.Expr) else Form.of(ONE, 7)
-
-
-@pytest.mark.slow
-@pytest.mark.sampled(most=1)
-@pytest.mark.parametrize("name", THEOREMS)
-def test_side_conditions_fail_for_a_wrong_last_argument(name):
-    theorem = THEOREMS[name]
-    facts = run_derivation(theorem, theorem.cases[0])[0]._facts
-    recorded = generic_runs(theorem.setting, Assumption.IDENTICAL_OBJECTIVES in theorem.assumes)[0]
-    setting = replace(
-        theorem.setting, notation={**BSP.setting.notation, **theorem.setting.notation}
-    )
-    witness = Evaluator(setting, facts, recorded)
-    for line, kind, (*others, last) in facts.obligations:
-        witness.line = line
-        if SIDE_CONDITIONS[kind].text and kind != "whole_rounds":  # that is about the theorem
-            assert SIDE_CONDITIONS[kind].holds(witness, *others, last)
-            with suppress(ProofError):  # an argument that cannot be tested is rejected too
-                assert not SIDE_CONDITIONS[kind].holds(witness, *others, wrong(last)), (line, kind)

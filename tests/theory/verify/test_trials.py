@@ -15,7 +15,6 @@ def label(trial: Trial) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=30)
 @pytest.mark.parametrize("trial", [t for t in TRIALS if t.control is None], ids=label)
 def test_bounds_hold_for_one_worker(trial: Trial) -> None:
     alone = replace(trial, n=1, topology="complete")
@@ -57,7 +56,6 @@ def test_trials_are_small_enough_for_real_processes() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=16)
 @pytest.mark.parametrize(
     "trial", [t for t in TRIALS if t.control and t.control.overrides], ids=label
 )

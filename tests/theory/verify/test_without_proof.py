@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 import sympy as sp
 
-from tests.sampling import sweep
 from theory import symbols
 from theory.catalogue import THEOREMS
 from theory.statement import Assumption
@@ -39,9 +38,7 @@ def statement_of(name, **changes):
     return replace(statement, **changes)
 
 
-@pytest.mark.parametrize(
-    "name", sweep(quick=["asgd-any-delay", "ssp-nonconvex", "sign-sgd", "d2"], full=[*THEOREMS])
-)
+@pytest.mark.parametrize("name", THEOREMS)
 def test_a_shipped_theorem_typed_as_printed_is_not_refuted(name):
     report = check(statement_of(name), search=brief_search)
 

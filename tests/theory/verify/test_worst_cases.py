@@ -48,7 +48,6 @@ def test_equality_for_every_step_and_T(gam: float) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("gam", [0.1, 0.5, 1.0, 1.5])
 def test_nonconvex_ratio_tends_to_one(gam: float) -> None:
     ratios = exact_ratios(Trial("bsp-nonconvex", "iso", n=4, T=10_000, lr=gam))
@@ -56,7 +55,6 @@ def test_nonconvex_ratio_tends_to_one(gam: float) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("theorem", RATES)
 def test_measured_rates_match_the_theorem(theorem: str) -> None:
     for found in slopes(theorem):

@@ -179,7 +179,6 @@ def released(request, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(most=1)
 def test_released_runs_with_other_simulated_times_are_repeated_and_kept(original, released):
     before = {path: path.read_bytes() for path in released.glob("runs/*")}
     record, simulations = sweep(released)

@@ -48,14 +48,12 @@ def test_the_simulator_replays_an_mpi_run(comm, line, early):
         assert real.curve["messages"][-1] == again[0].curve["messages"][-1]
 
 
-@pytest.mark.sampled(most=2)
 @pytest.mark.enough(5)
 @every_variant
 def test_mpi_replays_a_simulated_run(comm, line):
     follow(comm, job(line, comm.size), NOT_MODEL)
 
 
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("s", [0, 1, 3])
 def test_staleness_is_bounded_with_a_straggler(comm, s):
     this = job(f"ssp:{s} / gossip:complete / identity / whole", comm.size, rounds=8)
@@ -68,7 +66,6 @@ def test_staleness_is_bounded_with_a_straggler(comm, s):
         assert comm.size == 1 or ages.max() == s
 
 
-@pytest.mark.sampled(most=2)
 @pytest.mark.enough(3)
 @every_variant
 def test_divergence_is_raised_on_all_ranks(comm, line):

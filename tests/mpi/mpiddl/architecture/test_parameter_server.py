@@ -54,7 +54,7 @@ def test_mpi_replays_a_simulated_run(comm, servers):
     follow(comm, job(f"asp / {servers} / identity / whole", comm.size), NOT_MODEL)
 
 
-@pytest.mark.sampled(most=2)
+@pytest.mark.sampled
 @pytest.mark.parametrize("s", [0, 1, 3])
 @pytest.mark.parametrize("servers", ["ps", "ps:servers=1"])
 def test_ssp_waits_for_stragglers_but_not_for_finished_workers(comm, s, servers):

@@ -64,14 +64,12 @@ def test_the_simulator_replays_an_mpi_run(comm, line):
         assert len(real.events) == len(again[0].events)
 
 
-@pytest.mark.sampled(most=2)
 @pytest.mark.enough(5)
 @pytest.mark.parametrize("line", TIMING_DEPENDENT)
 def test_mpi_replays_a_simulated_run(comm, line):
     follow(comm, with_stragglers(line, comm.size), NOT_MODEL)
 
 
-@pytest.mark.sampled(most=1)
 @pytest.mark.parametrize("servers", ["servers=1,", ""])
 def test_a_round_does_not_wait_for_a_slow_worker(comm, servers):
     this = with_stragglers(f"bsp / ps:{servers}backup=1 / identity / whole", comm.size, rounds=8)
@@ -86,7 +84,6 @@ def test_a_round_does_not_wait_for_a_slow_worker(comm, servers):
         assert result.curve["seconds"][-1] < 0.9 * delay
 
 
-@pytest.mark.sampled(most=2)
 @pytest.mark.enough(3)
 @pytest.mark.parametrize("line", TIMING_DEPENDENT)
 def test_divergence_is_raised_on_all_ranks(comm, line):

@@ -51,7 +51,6 @@ def require_saved_mean(trainer, folder):
     np.testing.assert_array_equal(mean, mpiddl.load_model(folder, mean=True)["params"])
 
 
-@pytest.mark.sampled(most=5)
 @pytest.mark.parametrize("variant", DETERMINISTIC + ASYNCHRONOUS)
 def test_it_holds_the_saved_mean(comm, folder, variant):
     with mpiddl.Trainer(START, variant, comm) as trainer:
@@ -61,7 +60,6 @@ def test_it_holds_the_saved_mean(comm, folder, variant):
             take_steps(trainer, 2)
 
 
-@pytest.mark.sampled(most=3)
 @pytest.mark.parametrize("variant", DETERMINISTIC)
 def test_training_continues_unchanged(comm, variant):
     def train(evaluates):

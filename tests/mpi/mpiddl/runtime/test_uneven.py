@@ -52,14 +52,14 @@ UNEVEN = {
 }
 
 
-@pytest.mark.sampled(most=4)
+@pytest.mark.sampled
 @pytest.mark.parametrize("rows", UNEVEN)
 @pytest.mark.parametrize("line", SYNCHRONOUS)
 def test_synchronous_runs_support_uneven_shards(comm, line, rows):
     compare(comm, job(line, comm.size, UNEVEN[rows]))
 
 
-@pytest.mark.sampled(most=3)
+@pytest.mark.sampled
 @pytest.mark.parametrize("rows", UNEVEN)
 @pytest.mark.parametrize("line", ASYNCHRONOUS)
 def test_asynchronous_runs_support_uneven_shards(comm, line, rows):

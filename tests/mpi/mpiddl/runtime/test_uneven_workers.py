@@ -44,7 +44,6 @@ def trainer_for(variant, **options):
     return mpiddl.Trainer(np.ones(4), f"{variant} / sgd:{STEP_SIZE}", timeout=HANG, **options)
 
 
-@pytest.mark.sampled(most=10)
 @pytest.mark.parametrize(("variant", "absence"), CASES)
 def test_the_others_reach_the_minimum(workers, folder, variant, absence, monkeypatch):
     """Rank 0 waits for the others' steps, so this would hang if they waited for it."""
@@ -90,7 +89,6 @@ def test_a_signal_does_not_make_a_slow_worker_catch_up(comm, folder):
     assert resumed.steps == 20 * comm.rank
 
 
-@pytest.mark.sampled(most=3)
 @pytest.mark.parametrize("variant", MAY_BLOCK)
 def test_uneven_epochs_finish_with_a_metric_and_autosave(workers, folder, variant):
     with trainer_for(variant) as trainer:
@@ -103,7 +101,6 @@ def test_uneven_epochs_finish_with_a_metric_and_autosave(workers, folder, varian
     assert mpiddl.has_checkpoint(folder)
 
 
-@pytest.mark.sampled(most=3)
 @pytest.mark.parametrize("variant", MAY_BLOCK)
 def test_two_trainers_with_unequal_steps_save_and_close(folder, variant):
     with trainer_for(variant) as first, trainer_for(variant) as second:

@@ -49,14 +49,12 @@ def job(line, n, seed=11, rounds=10, **options):
     )
 
 
-@pytest.mark.sampled(most=12)
 @pytest.mark.parametrize("line", VARIANTS)
 def test_models_curves_and_traffic_match_the_simulator(comm, line):
     sharding = ("replicated", "disjoint")[VARIANTS.index(line) % 2]
     compare(comm, job(line, comm.size, sharding=sharding))
 
 
-@pytest.mark.sampled(most=6)
 @pytest.mark.enough(3)
 @pytest.mark.parametrize("compressor", [*compressors])
 def test_every_compressor_matches_the_simulator(comm, compressor):
@@ -72,7 +70,6 @@ def test_the_comparison_detects_a_different_seed(comm):
     assert not np.array_equal(real.x, other[comm.rank].x)
 
 
-@pytest.mark.sampled(most=2)
 @pytest.mark.enough(3)
 @pytest.mark.parametrize("line", VARIANTS[:8])
 def test_all_replicas_are_bitwise_identical(comm, line):
@@ -81,7 +78,6 @@ def test_all_replicas_are_bitwise_identical(comm, line):
     assert everyone is None or len(set(everyone)) == 1
 
 
-@pytest.mark.sampled(most=3)
 @pytest.mark.enough(3)
 @pytest.mark.parametrize(
     "line", [line for line in VARIANTS if "clip" not in line]
@@ -92,7 +88,6 @@ def test_divergence_is_raised_on_all_ranks(comm, line):
         run(job(divergent, comm.size), comm)
 
 
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize(
     "exchange",
     [

@@ -31,7 +31,6 @@ def folder(comm, tmp_path):
     return comm.allgather(tmp_path)[0]
 
 
-@pytest.mark.sampled(most=4)
 @pytest.mark.parametrize("variant", [*TWELVE, "local:4 / ps:servers=1", "asp / ps:servers=1"])
 def test_the_guides_program_loads_what_it_last_evaluated(comm, folder, monkeypatch, variant):
     guide = (ROOT / "docs/training.md").read_text("utf-8")

@@ -94,7 +94,6 @@ def distance_from_simulator(comm, name, text=None):
     return comm.allgather(distance)[0]
 
 
-@pytest.mark.sampled(most=5)
 @pytest.mark.parametrize("name", COMPARABLE)
 def test_a_recipe_equals_the_simulator(comm, name):
     assert distance_from_simulator(comm, name) < TOLERANCE
@@ -112,7 +111,6 @@ def test_a_recipe_without_one_of_its_parts_does_not(comm, name, incomplete):
     assert distance_from_simulator(comm, name, incomplete) > 1e-3
 
 
-@pytest.mark.sampled(most=2)
 @pytest.mark.parametrize("name", ["diloco", "power_sgd", "fedadam", "dgc", "choco_sgd", "lamb"])
 def test_a_recipe_resumes_bitwise(comm, tmp_path, name):
     folder = comm.allgather(tmp_path / "saved")[0]

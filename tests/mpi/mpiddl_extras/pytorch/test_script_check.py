@@ -107,7 +107,6 @@ def deviation_and_warnings(comm, text, setting, outer=None):
     return max(comm.allgather(deviation)), sum(comm.allgather(messages), [])
 
 
-@pytest.mark.sampled(most=3)
 @pytest.mark.parametrize("name", RUNNABLE)
 def test_each_setting_takes_effect_or_draws_one_warning(comm, name):
     variant = recipes[name]()

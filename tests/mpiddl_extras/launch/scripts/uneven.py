@@ -41,7 +41,7 @@ def train(model, optimizer, steps):
     return weights(model)
 
 
-@pytest.mark.sampled(most=6)
+@pytest.mark.sampled
 @pytest.mark.parametrize("interface", ["DistributedOptimizer", "launch"])
 @pytest.mark.parametrize(("variant", "absence"), CASES)
 def test_the_others_reach_the_minimum(variant, absence, interface, tmp_path):

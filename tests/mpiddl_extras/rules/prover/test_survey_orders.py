@@ -7,7 +7,6 @@ import pytest
 from mpiddl import prove_rule
 from mpiddl.rules import survey
 from mpiddl_extras.rules.prover.result import ANY_MU, CONVEX, NONCONVEX, PL, STRONGLY_CONVEX
-from tests.sampling import sweep
 
 CLASSES = NONCONVEX, CONVEX, PL, ANY_MU, STRONGLY_CONVEX
 GOSSIP = "d_psgd", "d2", "gradient_tracking", "choco"
@@ -35,8 +34,6 @@ RESULTS = {
     "choco": (None, None, (None,) * 5),
     "scaffold": (LATE_SPEEDUP, False, (0.19, 0.335, 0.095, 0.16, 1.97)),
 }
-CASES = [(name, losses) for name in RESULTS for losses in CLASSES]
-SAMPLE = [("ef21", CONVEX), ("qsgd", NONCONVEX), ("d2", STRONGLY_CONVEX), ("sgd", PL)]
 
 
 def test_every_rule_of_the_survey_is_listed():
@@ -44,7 +41,9 @@ def test_every_rule_of_the_survey_is_listed():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("name", "losses"), sweep(quick=SAMPLE, full=CASES))
+@pytest.mark.sampled
+@pytest.mark.parametrize("losses", CLASSES)
+@pytest.mark.parametrize("name", RESULTS)
 def test_a_rule_keeps_its_order_and_its_largest_step_size(name, losses):
     orders, needs_similar_data, step_sizes = RESULTS[name]
     step_size = step_sizes[CLASSES.index(losses)]
