@@ -129,12 +129,9 @@ class LaunchedExchange(ModelExchange):
         self._usual_arrivals = self._arrivals
         self._arrivals = Counter()
 
-    def _finish(self) -> Task[None]:
-        """Under gossip and `easgd`, end with the mean of the workers' own models."""
-        has_own_models = not self.core.variant.architecture.sends_gradients
-        if has_own_models and any(self.coordinator.rounds):
-            yield from average_over_workers(self.core)
-        yield from super()._finish()
+    def _average_models(self) -> Task[None]:
+        """Take the mean as a preview does, and count its bytes for the closing line."""
+        return average_over_workers(self.core)
 
     def _break_cycles(self) -> None:
         super()._break_cycles()

@@ -13,7 +13,7 @@ import time
 import warnings
 import weakref
 from collections.abc import Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from datetime import timedelta
 from functools import partial
 from math import inf
@@ -178,7 +178,6 @@ class ModelExchange(Session):
             if not previous:
                 self._broadcast_model()
             self._start(algorithm.variant, layout, plan, self._replica(vector), seed)
-            self._replica_check.refuses = self._refuses_unequal_replicas
             self.core = self._core
             self.coordinator = self._coordinator
             self.reducer = Reducer(
@@ -191,6 +190,7 @@ class ModelExchange(Session):
             )
             self.guard = self.reducer.guard  # None unless gradients are compressed
             self.rounds = None if algorithm.averages_gradients else self._open_rounds(loads)
+        self._prepare_replica_check()
 
         if watchdog := self.driver.engine.watchdog:
             watchdog.while_waiting = handlers.run_overdue
@@ -259,11 +259,17 @@ class ModelExchange(Session):
             del self.coordinator.tasks_by_action[SAVE]
         if self.workers > 2 and not self.core.variant.architecture.sends_gradients:
             self._start_thread(POLL_SIGNALS)  # a writer may ask a worker that is not its neighbour
-        # The script may compute frozen parameters from its own weights.
-        for name, tensor in self._shared.items():
-            if not tensor.requires_grad and tensor.layout == torch.strided and tensor.numel():
-                self._replica_check.frozen[name] = partial(tensor_checksum, tensor)
         return rounds
+
+    def _prepare_replica_check(self) -> None:
+        check = self._replica_check
+        check.refuses = self._refuses_unequal_replicas
+        # Rounds reconcile the weights themselves, and under DDP one rank may step alone.
+        if self.active_rounds or not check.refuses:
+            check.last_checked_step = 0
+        for name, tensor in self._shared.items():
+            if not tensor.requires_grad and _has_bits(tensor):
+                check.frozen[name] = partial(_frozen_checksum, self.model, name, tensor)
 
     def hand_over(self) -> Handover:
         """Close without a last row in the log. Workers may have loaded different weights."""
@@ -654,13 +660,13 @@ class ModelExchange(Session):
         return Layer(as_array(values), str(parameter.dtype).removeprefix("torch."))
 
     def _flush(self) -> Task[None]:
-        if self.has_gradients and not self.steps:
-            self._warn_if_trained_by_hand()
         if self.rounds:
             yield from self.rounds.flush()
 
     def _finish(self) -> Task[None]:
         if self.rounds:
+            if not any(self.coordinator.rounds):  # a save has taken writes that no round has sent
+                self.rounds.set_aside.kept |= dict.fromkeys(self.rounds.history.marks.written)
             yield from self.rounds.publish_common()
         yield from self.broadcast_latest_buffers()
 
@@ -698,6 +704,17 @@ def _can_overwrite_x(variant: Variant) -> bool:
         # On closing, synchronous workers use the update as scratch for dedicated servers.
         return variant.timing_dependent or not architecture.servers
     return False
+
+
+def _has_bits(tensor: Tensor) -> bool:
+    return bool(tensor.layout == torch.strided and tensor.numel() and not tensor.is_meta)
+
+
+def _frozen_checksum(model: nn.Module, name: str, tensor: Tensor) -> int:
+    """Return a checksum of the frozen `tensor`, or of what the script has put in its place."""
+    with suppress(AttributeError):
+        tensor = model.get_parameter(name)
+    return tensor_checksum(tensor) if _has_bits(tensor) else 0
 
 
 def _describe(name: str, tensor: Tensor) -> str:

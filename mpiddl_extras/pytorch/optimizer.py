@@ -12,7 +12,7 @@ from torch.optim import Optimizer
 
 from mpiddl.comm.watchdog import WARN_AFTER
 from mpiddl.errors import ConfigurationError
-from mpiddl.runtime.session import StrPath, watched
+from mpiddl.runtime.session import StrPath, is_normal_end, watched
 from mpiddl_extras.pytorch.optimizer_exchange import OptimizerExchange
 from mpiddl_extras.pytorch.ownership import parameters_of
 from mpiddl_extras.pytorch.rates import only_creates_state, rate_notice, total_rate
@@ -56,7 +56,10 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
       optimizers, wrap each with ``torch.nn.ParameterList(its_parameters)`` as the model.
     - Small buckets do not work with ``checkpoint(use_reentrant=True)`` around shared weights.
     - Replicas that should be equal, but differ beyond rounding, are an error. They are compared
-      every 100 steps under a full all-reduce, and on closing.
+      in the first step if gradients are averaged, every 100 steps under a full all-reduce, and on
+      closing. Frozen parameters that differ are an error only in that first step, and not if every
+      rank has loaded them. Otherwise they draw a warning. Parameters that the model lists in
+      ``_ddp_params_and_buffers_to_ignore`` may differ.
     - A rank that waits in a collective of your own is found only by `warn_after` and `timeout`.
     - Complex parameters, ``backward(create_graph=True)``, DDP around the same parameters and
       unfreezing a parameter later are refused. `SyncBatchNorm` needs `init_process_group`.
@@ -345,6 +348,7 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
     def close(self) -> None:
         """Send and apply all pending updates, then serve the other ranks until all have closed.
 
+        All ranks then hold the same model: under gossip, `easgd` and `dynamic`, the workers' mean.
         Later calls, and calls after a failure, do nothing.
         """
         self._exchange.close()
@@ -353,7 +357,10 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        self._exchange.__exit__(kind, error, trace)
+        if is_normal_end(error):
+            self.close()  # which a subclass may extend
+        else:
+            self._exchange.__exit__(kind, error, trace)
 
     @property
     def _step_supports_amp_scaling(self) -> bool:

@@ -80,7 +80,9 @@ class OptimizerExchange(ModelExchange):
         super().start(seed, log, log_every, previous)
         self.checks = StepChecks(self.optimizer, self.rounds) if self.rounds else None
         self.state_dicts.attach(self.optimizer)
-        self.state_dicts.call_before_loads(self.model, self._note_load)
+        self.state_dicts.call_before_loads(self.model, self.flat.parameters, self._note_load)
+        self._frozen_names = {self.named[name]: name for name in self._replica_check.frozen}
+        self.state_dicts.call_before_loads(self.model, self._frozen_names, self._note_frozen_load)
         if self._loaded_steps:
             self.state_dicts.load_from(self.optimizer, {STATE_KEY: {"steps": self._loaded_steps}})
 
@@ -137,6 +139,11 @@ class OptimizerExchange(ModelExchange):
 
     def _note_load(self, values: dict[Tensor, object], assign: bool) -> None:
         self._step_of_load = self.steps
+
+    def _note_frozen_load(self, values: dict[Tensor, object], assign: bool) -> None:
+        for parameter, value in values.items():
+            if parameter in self._frozen_names and value is not None:
+                self._replica_check.loaded_frozen.add(self._frozen_names[parameter])
 
     def _has_just_loaded(self) -> bool:
         return self._step_of_load == self.steps

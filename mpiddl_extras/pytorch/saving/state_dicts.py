@@ -6,7 +6,7 @@ checkpoint. The order in which it and the model are loaded therefore does not ma
 are loaded without it are a write; see rounds.py.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Protocol
 
@@ -54,15 +54,18 @@ class OptimizerStateHooks:
 
     def watch_loads(self, model: nn.Module) -> None:
         """Notice when trained parameters of `model` are loaded, until `detach`."""
-        self.call_before_loads(model, self._before_loading)
+        self.call_before_loads(model, self.state.flat.parameters, self._before_loading)
 
     def call_before_loads(
-        self, model: nn.Module, hook: Callable[[dict[Tensor, object], bool], None]
+        self,
+        model: nn.Module,
+        parameters: Iterable[Tensor],
+        hook: Callable[[dict[Tensor, object], bool], None],
     ) -> None:
-        """Give each module of `model` with trained parameters a `LoadPreHook`, until `detach`."""
-        trained = {id(parameter) for parameter in self.state.flat.parameters}
+        """Give each module of `model` with any of `parameters` a `LoadPreHook`, until `detach`."""
+        watched = set(map(id, parameters))
         for module in model.modules():
-            if not trained.isdisjoint(map(id, module.parameters(recurse=False))):
+            if not watched.isdisjoint(map(id, module.parameters(recurse=False))):
                 self.handles.append(LoadPreHook(module, hook))
 
     @contextmanager

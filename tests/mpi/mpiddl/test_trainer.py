@@ -59,6 +59,9 @@ def train(trainer, problem, until):
 def test_trainer_equals_run_with_and_without_a_restart(comm, folder, text):
     variant, problem = setting(comm, text)
     expected = mpiddl.run(mpiddl.Run(variant, problem, 12 // variant.sync.period), comm).x
+    if "gossip" in text:  # `run` leaves each worker its own model
+        first, *others = comm.allgather(expected)
+        expected = first + sum(other - first for other in others) / comm.size
     for restarted in (False, True):
         start = by_layer(problem, problem.start() + comm.rank + restarted)
         with mpiddl.Trainer(start, text, comm) as trainer:
@@ -72,7 +75,10 @@ def test_trainer_equals_run_with_and_without_a_restart(comm, folder, text):
                 train(trainer, problem, 7)
                 trainer.save(folder, extra={"rank": comm.rank})
             train(trainer, problem, 12)
-        assert flat(trainer).tobytes() == expected.tobytes()
+        if "gossip" in text and comm.size > 2:  # the order of the sum differs
+            np.testing.assert_allclose(flat(trainer), expected, rtol=0, atol=1e-14)
+        else:
+            assert flat(trainer).tobytes() == expected.tobytes()
 
 
 @pytest.mark.parametrize(
@@ -254,10 +260,72 @@ def test_parameters_changed_on_one_rank_are_refused_on_all(comm, variant):
     assert t.params[0] > 0
 
 
+@pytest.mark.parametrize("variant", ["bsp / allreduce:auto", "ssp:2 / allreduce"])
+def test_weights_that_one_rank_sets_are_refused_in_the_first_step(comm, variant):
+    trainer = mpiddl.Trainer(np.zeros(2), variant)
+    trainer.params[0] = comm.rank == 0
+    with pytest.raises(ConfigurationError, match="after step 1:"), trainer:
+        trainer.step(np.ones(2))
+
+
+def test_the_first_round_of_local_steps_may_end_in_close_on_some_workers(comm):
+    with mpiddl.Trainer(np.zeros(2), "local:2 / allreduce / sgd:1", timeout=60) as trainer:
+        for _ in range(1 if comm.rank else 2):
+            trainer.step(np.full(2, comm.size))
+    np.testing.assert_allclose(trainer.params, -comm.size - 1)
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        "local:2 / gossip:ring",
+        "local:2 / push_sum:ring",
+        "local:2 / easgd",
+        "local:2 / easgd:servers=1",
+        "bsp / dynamic:1000",
+        "bsp / tracking:ring",
+        "bsp / d2:ring",
+    ],
+)
+def test_closing_gives_every_rank_the_mean_model(comm, folder, cell):
+    with mpiddl.Trainer(np.zeros(3), f"{cell} / sgd:0.1") as trainer:
+        if trainer.is_worker:
+            for _ in range(4):
+                trainer.step((1 + comm.rank) * (trainer.params - comm.rank - 1))
+            trainer.save(folder)
+    assert trainer.params.all()
+    assert len({model.tobytes() for model in comm.allgather(trainer.params)}) == 1
+    np.testing.assert_allclose(trainer.params, mpiddl.load_model(folder)["params"], rtol=1e-14)
+
+
+@pytest.mark.parametrize(
+    "cell", ["asp / gossip:ring", "ssp:1 / gossip:ring", "asp / pairwise:ring", "asp / easgd"]
+)
+@pytest.mark.parametrize("steps_of_rank0", [0, 2])
+def test_workers_that_close_early_end_with_the_common_model(comm, cell, steps_of_rank0):
+    with mpiddl.Trainer(np.zeros(3), f"{cell} / sgd:0.1", timeout=60) as trainer:
+        for _ in range(12 if comm.rank else steps_of_rank0):
+            trainer.step(trainer.params - 1)
+    assert trainer.params.all()
+    assert len({model.tobytes() for model in comm.allgather(trainer.params)}) == 1
+
+
+@pytest.mark.parametrize("cell", ["bsp / gossip:ring", "bsp / dynamic:1", "local:2 / allreduce"])
+def test_a_loop_without_step_is_refused_unless_its_models_agree(comm, cell):
+    def train(target):
+        with mpiddl.Trainer(np.zeros(2), cell) as trainer:
+            trainer.params -= 0.5 * (trainer.params - target)
+        return trainer.params.tolist()
+
+    assert train(target=1) == [0.5, 0.5]
+    with pytest.raises(ConfigurationError, match="never called"):
+        train(target=comm.rank)
+
+
 def test_replicas_that_differ_are_saved_and_closed_before_the_error(comm, folder):
     trainer = mpiddl.Trainer(np.zeros(2), "ssp:1 / allreduce / sgd:1")
-    trainer.params[0] = comm.rank
     trainer.step(np.ones(2))
+    trainer.params[0] = comm.rank
     with pytest.raises(ConfigurationError, match=r"differ in save\(\)"):
         trainer.save(folder)
     with pytest.raises(ConfigurationError, match=r"differ in close\(\)"):

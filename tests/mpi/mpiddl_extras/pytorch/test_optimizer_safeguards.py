@@ -2,6 +2,7 @@
 
 import pytest
 
+import mpiddl
 from mpiddl.errors import ConfigurationError
 from mpiddl.runtime.replicas import CHECK_INTERVAL
 from tests.mpi.mpiddl_extras.pytorch.small_network import (
@@ -129,6 +130,115 @@ def test_frozen_parameters_that_differ_draw_one_warning_and_hide_no_other_differ
     model[2].bias.data += comm.rank
     with pytest.raises(ConfigurationError, match=r"2 of 4 parameters .* 2.bias"):
         opt.close()
+
+
+def with_frozen_layer():
+    model = network()
+    model[0].requires_grad_(False)
+    return model
+
+
+def load_frozen_layer(model, value, assign=False):
+    state = {name: torch.full_like(own, value) for name, own in model[0].state_dict().items()}
+    model[0].load_state_dict(state, assign=assign)
+
+
+@pytest.mark.parametrize("variant", ["bsp", "bsp / allreduce / int8", "post_local:2,after=3"])
+@pytest.mark.parametrize("way", ["load", "assign", "write", "trained"])
+def test_weights_that_one_rank_sets_are_refused_in_the_first_step(comm, variant, way):
+    opt = distributed(model := with_frozen_layer(), variant)
+    if comm.rank == 0 and way in ("load", "assign"):
+        load_frozen_layer(model, 0.5, assign=way == "assign")
+    elif comm.rank == 0:
+        model[0 if way == "write" else 2].bias.data += 1
+    with pytest.raises(ConfigurationError, match="after step 1:.*to_ignore"), opt:
+        train(model, opt, 1)
+
+
+def test_frozen_parameters_may_be_loaded_alike_or_ignored(comm):
+    model = with_frozen_layer()
+    model._ddp_params_and_buffers_to_ignore = ["0.bias"]
+    with distributed(model) as opt:
+        load_frozen_layer(model, 0.5)
+        model[0].bias.data += comm.rank
+        train(model, opt, 2)
+    assert model[0].bias[0] == 0.5 + comm.rank
+
+
+def test_frozen_parameters_of_each_rank_only_warn_also_on_resuming(comm, tmp_path):
+    folder = comm.allgather(tmp_path)[0]
+
+    def teacher(model, opt):
+        train(model, opt, 1)
+        model[0].bias.data += comm.rank
+        opt.save(folder)
+
+    for prepare in (
+        teacher,
+        lambda model, opt: opt.load(folder),
+        lambda model, opt: load_frozen_layer(model, comm.rank),
+    ):
+        opt = distributed(model := with_frozen_layer())
+        with pytest.warns(UserWarning, match="the frozen 0"), opt:  # noqa: PT031
+            prepare(model, opt)
+            train(model, opt, 2)
+
+
+@pytest.mark.parametrize(
+    "variant", ["local:2 / gossip:ring", "local:2 / easgd", "bsp / dynamic:99"]
+)
+def test_closing_gives_every_rank_the_mean_model(comm, variant):
+    with distributed(model := network(), variant) as opt:
+        train(model, opt, 4)
+        with opt.mean_model():
+            mean = weights(model)
+    assert replicas_are_equal(comm, model)
+    torch.testing.assert_close(weights(model), mean, rtol=0, atol=1e-7)
+
+
+@pytest.mark.parametrize("variant", ["asp / gossip:ring", "asp / pairwise:ring", "asp / ps"])
+def test_a_worker_without_steps_ends_with_the_common_model(comm, variant):
+    with distributed(model := network(), variant) as opt:
+        loss_of(model).backward()
+        train(model, opt, 6 if comm.rank else 0)
+    assert replicas_are_equal(comm, model)
+    assert not torch.equal(weights(model), weights(network()))
+
+
+@pytest.mark.parametrize("variant", ["bsp / gossip:ring", "local:2 / easgd", "asp / ps"])
+@pytest.mark.parametrize("saves", [False, True])
+def test_a_loop_without_step_is_refused_unless_its_models_agree(comm, tmp_path, variant, saves):
+    folder = comm.allgather(tmp_path)[0]
+
+    def train_by_hand(seed):
+        with distributed(model := network(), variant) as opt:
+            torch.manual_seed(seed)
+            model[2].bias.data -= torch.autograd.grad(loss_of(model), model[2].bias)[0]
+            trained = weights(model)
+            if saves:
+                opt.save(folder)
+        assert torch.equal(weights(model), trained)
+
+    train_by_hand(seed=0)
+    with pytest.raises(ConfigurationError, match="never called"):
+        train_by_hand(seed=comm.rank)
+
+
+def test_a_with_block_calls_the_close_of_a_subclass_unless_it_fails():
+    final_models = []
+
+    class Saving(mpiddl.pytorch.DistributedOptimizer):
+        def close(self):
+            super().close()
+            final_models.append(weights(self.model))
+
+    model = network()
+    with Saving(model, torch.optim.SGD(model.parameters(), 0.1), "local:2") as opt:
+        train(model, opt, 3)
+    with pytest.raises(KeyError), Saving(model, torch.optim.SGD(model.parameters(), 0.1)):
+        raise KeyError
+    (saved,) = final_models
+    assert torch.equal(saved, weights(model))
 
 
 @pytest.mark.parametrize("variant", ["bsp", "local:2"])
