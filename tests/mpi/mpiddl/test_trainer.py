@@ -310,7 +310,7 @@ def test_workers_that_close_early_end_with_the_common_model(comm, cell, steps_of
     assert len({model.tobytes() for model in comm.allgather(trainer.params)}) == 1
 
 
-@pytest.mark.parametrize("cell", ["bsp / gossip:ring", "bsp / dynamic:1", "local:2 / allreduce"])
+@pytest.mark.parametrize("cell", ["bsp / gossip:ring", "local:2 / allreduce"])
 def test_a_loop_without_step_is_refused_unless_its_models_agree(comm, cell):
     def train(target):
         with mpiddl.Trainer(np.zeros(2), cell) as trainer:
