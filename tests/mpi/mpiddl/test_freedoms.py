@@ -36,6 +36,12 @@ def users_components():
         yield
 
 
+@pytest.fixture(autouse=True)
+def own_final_models(monkeypatch):
+    """Gossip keeps the mean of the models, so closing with it would hide a distorted write."""
+    monkeypatch.setattr(mpiddl.Trainer, "_average_models", lambda trainer: iter(()))
+
+
 def on_device(array):
     problem = mpiddl.problems.to_device(freedoms.ThreeLayers(1), DEVICE)
     return namespace(problem.start()).asarray(array)
