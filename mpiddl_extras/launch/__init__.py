@@ -21,6 +21,7 @@ The other files, by subject:
     settings.py, forms.py, exchange.py          the options, the variant's form and its exchange
     passes.py, skipped_steps.py, optimizers.py  what the script does in a step
     roll_call.py, places.py, preview.py         when all workers meet, and their model then
+    final_save.py                               the common model for a worker that saves alone
     timings.py, spare_memory.py                 what `auto` measures
     messages.py, report.py, staging.py          what the user is told
     slurm.py                                    requeueing under Lightning

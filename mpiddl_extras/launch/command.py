@@ -143,6 +143,7 @@ def main(argv: Sequence[str]) -> int:
         cluster.dismiss_servers()
     with guard(cluster.workers):  # only now is it certain that all workers have come to the end
         manager.report_unused(required=bool(options.variant or options.outer))
+        manager.require_common_save()
     free_destroyed_groups()
     cluster.close()
     return 0

@@ -17,12 +17,13 @@ weights, after waiting up to 20 s for the others. The workers also keep their ow
 - The collective is within a step or before a backward pass, or takes a parameter.
 - They have taken unequal numbers of steps, under a variant that does not depend on timing.
 
-If the last `state_dict()` held one worker's own weights, a line at the end says so. Pickling the
-whole module is not reported, nor is a `state_dict()` in every step.
+A *save* is a `state_dict()` of the model, or a `torch.save` of the module, unless it comes in every
+step. A worker that saves alone gets the common model if the others wait for it (final_save.py).
 """
 
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any
 
 import torch
@@ -35,6 +36,16 @@ from mpiddl_extras.pytorch.tensors import on_stream
 
 MAX_SAVED_STATES = 4  # of those handed out since the last step, as for several optimizers
 MAX_VIEWS = 16  # that are remembered between two steps, as for several moving averages
+
+
+@dataclass
+class Save:
+    """A worker's last save."""
+
+    step: int = -1
+    site: int = 0
+    is_own: bool = False  # whether it held the worker's own weights, and not the common ones
+    is_written: bool = False  # whether `torch.save` has run while the model still held those
 
 
 class Habits:
@@ -129,7 +140,8 @@ class CommonModel:
         self.exchange = exchange
         self.habits = Habits()
         self.times_shown = 0
-        self.last_save = (-1, 0, False)  # its step, its site and whether the model was local
+        self.last_save = Save()
+        self.step_of_optimizer_state = -1  # when the script last took an optimizer's state dict
         self._views: list[_View] = []  # the script may swap an earlier one back in
         self._saved_states: deque[dict[str, Any]] = deque(maxlen=MAX_SAVED_STATES)
 
@@ -144,16 +156,28 @@ class CommonModel:
         self.habits.end_step()
         self._saved_states.clear()
 
-    def note_save(self, site: int, differs: bool) -> None:
-        """Note that the script takes the state dict of a model that maybe `differs` by worker."""
+    def note_save(self, site: int, differs: bool) -> bool:
+        """Note a save of a model that maybe `differs` by worker; return whether it is its own."""
         steps = self.exchange().steps
         state = self.exchange().training_state
-        last_steps, last_site, _ = self.last_save
         if self.habits.look(site, steps):
             is_replaced = self._views or state.pending_load or state.loads.counts
-            self.last_save = (steps, site, differs and not is_replaced)
-        elif site == last_site and last_steps < steps:
-            self.last_save = (-1, 0, False)
+            is_own = differs and not is_replaced
+            is_written = self.has_saved_own() and self.last_save.is_written
+            self.last_save = Save(steps, site, is_own, is_own and is_written)
+            return is_own
+        if site == self.last_save.site and self.last_save.step < steps:
+            self.last_save = Save()
+        return False
+
+    def note_write(self) -> None:
+        """Note a call of `torch.save`. A state dict refers to the parameters as they are now."""
+        if self.has_saved_own() and not self._views:
+            self.last_save.is_written = True
+
+    def has_saved_own(self) -> bool:
+        """Return whether the last save held this worker's own weights, and no step has followed."""
+        return self.last_save.is_own and self.last_save.step == self.exchange().steps
 
     def show(self, has_uncounted_step: bool) -> None:
         """Put the common model into the parameters; collective on the workers."""
@@ -193,6 +217,7 @@ class CommonModel:
 
     def add_own_weights(self, saved: dict[str, Any]) -> None:
         """Let the training state `saved` be resumed beside the common model's state dict."""
+        self.step_of_optimizer_state = self.exchange().steps
         if not self.exchange().training_state.workers_hold_state:
             return  # such a variant always resumes from the weights of the model's state dict
         if not self._store_own(saved) or not self.is_shown():

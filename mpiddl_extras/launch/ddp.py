@@ -6,9 +6,11 @@ Idea    A DDP object keeps its class and its `forward`, but its reducer is a sta
 """
 
 import os
+import time
 import warnings
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, wait
+from contextlib import ExitStack, contextmanager
 from datetime import timedelta
 from functools import partial
 from itertools import count
@@ -22,16 +24,18 @@ from mpiddl.errors import ConfigurationError, MpiddlError, PeerFailed
 from mpiddl.system.malloc import release_free_memory
 from mpiddl.variant import workers_may_leave
 from mpiddl_extras.launch import slurm
+from mpiddl_extras.launch.final_save import WITHDRAW, is_alone
 from mpiddl_extras.launch.forms import half_precision_advice
 from mpiddl_extras.launch.messages import notify, refuse
 from mpiddl_extras.launch.places import call_site, in_optimizer_step
-from mpiddl_extras.launch.report import report
+from mpiddl_extras.launch.report import FinalSave, report, report_save
+from mpiddl_extras.launch.roll_call import POLL_INTERVAL
 from mpiddl_extras.launch.servers import Cluster
 from mpiddl_extras.launch.session import CLOSE, DDPSession
 from mpiddl_extras.launch.staging import StagingNotice
 from mpiddl_extras.launch.state_dicts import apply_deferred_load
 from mpiddl_extras.launch.step_hooks import StepHooks
-from mpiddl_extras.launch.waits import Waits
+from mpiddl_extras.launch.waits import Channel, Waits
 from mpiddl_extras.pytorch import handlers, internals
 from mpiddl_extras.pytorch.algorithm import Algorithm
 from mpiddl_extras.pytorch.local_steps.shared_updates import needs_averaged_gradients
@@ -39,7 +43,7 @@ from mpiddl_extras.pytorch.local_steps.weight_copies import CHECKED_STEPS
 from mpiddl_extras.pytorch.local_steps.writes import Writes
 from mpiddl_extras.pytorch.ownership import MANAGED_PARAM_IDS, parameter_ids
 from mpiddl_extras.pytorch.process_group import lifetime
-from mpiddl_extras.pytorch.process_group.group import group_of
+from mpiddl_extras.pytorch.process_group.group import group_of, serve_peers
 
 # Warnings that every worker has, of which one is shown.
 COMMON_WARNINGS = (
@@ -114,6 +118,7 @@ class SessionManager:
         self.stepped_without_ddp = False
         self.unmanaged_steps = 0  # of parameters that no session has
         self.exchanged_nothing = False
+        self.wrong_save = ""  # the error for a script that has saved one worker's own final model
 
     def __enter__(self) -> Self:
         return self
@@ -169,6 +174,7 @@ class SessionManager:
         self.sessions.pop(session).session = None
         del self.hooks.counters[session]
         self.waits.unregister(session.owner)
+        self.waits.unregister(session.offers.owner)
         self.by_module = {
             key: other for key, other in self.by_module.items() if other is not session
         }
@@ -256,12 +262,17 @@ class SessionManager:
 
     def _close(self, session: DDPSession) -> None:
         session.exchange.set_timeout(None)  # under torchrun, a rank may go on long after the others
+        final_save = FinalSave.of(session)
         if session.step.stepped_ids:
             session.end_step(is_late=True)
 
+        offered = [one for one in self.sessions if one.is_closing and one.keeps_in_step]
         if not workers_may_leave(session.core.variant):
-            session.meet(CLOSE)
+            with self.offering(offered, (session.owner, CLOSE)):
+                session.meet(CLOSE)
             self.hooks.counters[session].align()
+        elif session.keeps_in_step and session.may_differ():
+            self._put_off_last_round(session, offered)
 
         with handlers.held():
             session.common.hide()
@@ -272,8 +283,76 @@ class SessionManager:
         workers = session.workers
         self.exchanged_nothing |= workers.size > 1 and all(workers.allgather(exchanged_nothing))
         report(session)
+        self.wrong_save = report_save(session, final_save) or self.wrong_save
         workers.Free()
         self.waits.read()  # or the farewells of many short sessions would pile up
+
+    def _put_off_last_round(self, session: DDPSession, offered: list[DDPSession]) -> None:
+        """Stay available for a save until all workers close, or one needs this one's last round."""
+        with self.offering(offered, (session.owner, CLOSE)):
+            while not (self.waits.held_up() or session.roll_call.have_all_left()):
+                serve_peers()
+                handlers.run_overdue()
+                self.answer_saves()
+                time.sleep(POLL_INTERVAL)
+        for one in offered:
+            self.waits.send(one.offers.owner, WITHDRAW)
+
+    @contextmanager
+    def offering(self, sessions: list[DDPSession], channel: Channel) -> Iterator[None]:
+        """Enclose a wait of `channel` in which a worker may ask for the models of `sessions`.
+
+        One that has saved its own weights offers nothing, so that the workers' files fit together.
+        """
+        with ExitStack() as offers:
+            for session in sessions:
+                if session.exchange.active_rounds and not session.common.has_saved_own():
+                    offers.enter_context(session.offers.offering(channel, session.progress))
+            yield
+
+    def answer_saves(self) -> None:
+        """During a wait, form the common model for a worker that has asked for it."""
+        for session in list(self.sessions):
+            if session.offers.is_asked:
+                session.offers.is_asked = False
+                self._show_for_save(session)
+                if session.core.variant.timing_dependent:  # the other may go on training
+                    self.pause(self._sharing_group(session), session.group.timeout)
+
+    def before_save(self, session: DDPSession) -> None:
+        """Show the common model of `session` if all other workers wait for this one."""
+        common = session.common
+        site = call_site()
+        is_new_place = site not in common.habits.last_steps
+        is_own = common.note_save(site, session.differs())
+        lacks_steps = session.core.variant.timing_dependent and not session.exchange.steps
+        if not (is_own or lacks_steps) or not self._can_show(session):
+            return
+        if session.workers.size == 1 or any(one.offers.is_offering for one in self.sessions):
+            return
+
+        may_pause = is_own and is_new_place
+        with handlers.held():
+            if session.offers.gather(session.exchange, session.progress, may_pause):
+                if session.core.variant.timing_dependent and not is_alone(session.exchange):
+                    self.pause(self._sharing_group(session), session.group.timeout)
+                self._show_for_save(session)
+                common.note_save(site, session.differs())
+
+    def _sharing_group(self, session: DDPSession) -> list[DDPSession]:
+        """Return the sessions that pause together with `session` in a barrier."""
+        return [one for one in self.sessions if one.group.ranks == session.group.ranks]
+
+    def _show_for_save(self, session: DDPSession) -> None:
+        needs_equal_steps = session.keeps_in_step and not is_alone(session.exchange)
+        with handlers.held():
+            if not needs_equal_steps or self.hooks.counters[session].align():
+                session.show_common_model()
+
+    def _can_show(self, session: DDPSession) -> bool:
+        """Return whether this is the thread that trains `session`, and is between two steps."""
+        is_trainer = handlers.on_main_thread() and os.getpid() == self.process  # not a data loader
+        return is_trainer and not self.is_busy([session])
 
     def before_forward(self, session: DDPSession) -> None:
         """Give a training pass the worker's own weights, and an evaluation the common ones."""
@@ -318,14 +397,11 @@ class SessionManager:
 
     def show_if_all_ask(self, session: DDPSession) -> None:
         """Show the common model of `session` if all its workers call this before they go on."""
-        if not (session.keeps_in_step and handlers.on_main_thread()) or self.is_busy([session]):
+        if not (session.keeps_in_step and self._can_show(session)):
             return
-        if os.getpid() != self.process:  # a worker of a data loader
-            return
-        progress = session.passes.synced or session.new_steps
         if session.may_differ() and not session.common.is_shown():
             with handlers.held():
-                if session.roll_call.all_present(progress, call_site(), session.may_differ):
+                if session.roll_call.all_present(session.progress, call_site(), session.may_differ):
                     if self.hooks.counters[session].align():
                         session.show_common_model()
 
@@ -346,6 +422,11 @@ class SessionManager:
         if not (self.built_ddp or self.stepped_without_ddp or MANAGED_PARAM_IDS):
             self.stepped_without_ddp = True
             notify("an optimizer steps, but no DistributedDataParallel exists to average it")
+
+    def require_common_save(self) -> None:
+        """Raise on all workers if one has saved its own model after its last step; collective."""
+        if message := max(self.cluster.workers.allgather(self.wrong_save)):
+            raise ConfigurationError(message)
 
     def report_unused(self, required: bool) -> None:
         """Report an unused variant; it is an error if the script trained and one was given."""

@@ -61,7 +61,8 @@ class ScriptGroup(ProcessGroup):
             self.note = self._note(method.__name__, arguments, sessions) if sessions else ""
             self.notes = []
             began = time.perf_counter()
-            work = super().run(method, tensors, options)
+            with self.manager.offering(self._offered(method, sessions), self.channel):
+                work = super().run(method, tensors, options)
 
             for session in self.manager.sessions:
                 session.timings.script_calls += 1
@@ -69,6 +70,13 @@ class ScriptGroup(ProcessGroup):
             if sessions and all(note not in ("", UNSAFE) for note in self.notes):
                 self._act_on_notes(sessions)
         return work
+
+    def _offered(self, method: Callable[..., Work], sessions: list[DDPSession]) -> list[DDPSession]:
+        """Return the sessions whose common model a worker may get before it comes to `method`."""
+        if method.__name__ != "barrier" or self.note == UNSAFE:
+            return []
+        is_needed = self.note.endswith(NEEDED)
+        return [one for one in sessions if is_needed or one.core.variant.timing_dependent]
 
     def _before_staging(self, name: str, tensors: list[Tensor]) -> None:
         """Wait for the GPU outside the collective's time; the copy to the host would anyway."""
@@ -130,6 +138,7 @@ class ScriptGroup(ProcessGroup):
         """Serve the peers, and find out whether they wait for this rank."""
         super().while_waiting()
         self.manager.waits.check()
+        self.manager.answer_saves()
 
     def send(self, tensors: list[Tensor], dstRank: int, tag: int) -> Transfer:
         """Start sending a tensor."""

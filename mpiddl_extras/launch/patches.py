@@ -33,8 +33,9 @@ These end the job with an error:
     dedicated servers for DDP on a subgroup      use `ps` without `servers=`
     starting mpiddl with torchrun or the like    use mpirun
 
-The exit code is 2 if several workers trained without a DDP object although a variant was given, or
-if a wrapped model was trained but nothing was exchanged.
+The exit code is 2 if several workers trained without a DDP object although a variant was given, if
+a wrapped model was trained but nothing was exchanged, or if the script saved one worker's own model
+after its last step.
 """
 
 import os
@@ -63,7 +64,6 @@ from mpiddl_extras.launch import distributed_checkpoint, slurm
 from mpiddl_extras.launch.ddp import SessionManager
 from mpiddl_extras.launch.group import ScriptGroup
 from mpiddl_extras.launch.messages import refuse
-from mpiddl_extras.launch.places import call_site
 from mpiddl_extras.pytorch import internals
 from mpiddl_extras.pytorch.flat import tensor_checksum
 from mpiddl_extras.pytorch.process_group import lifetime
@@ -244,6 +244,7 @@ def _patch_optimizers(manager: SessionManager) -> None:
 def _patch_looks(manager: SessionManager) -> None:
     """Tell the sessions when their models are saved or evaluated; hooks would end up in pickles."""
     original_state_dict = nn.Module.state_dict
+    original_save = torch.save
     original_train = nn.Module.train
     original_cpu = nn.Module.cpu
     before_evaluation = torch.compiler.disable(manager.before_evaluation)
@@ -251,8 +252,20 @@ def _patch_looks(manager: SessionManager) -> None:
     @wraps(original_state_dict)
     def state_dict(module: nn.Module, *arguments: Any, **options: Any) -> Any:
         if session := manager.by_module.get(id(module)):
-            session.common.note_save(call_site(), session.differs())
+            manager.before_save(session)
         return original_state_dict(module, *arguments, **options)
+
+    @wraps(original_save)
+    def save(obj: object, *arguments: Any, **options: Any) -> None:
+        parts = obj.values() if isinstance(obj, dict) else [obj]
+        pickled = {
+            id(one) for part in parts if isinstance(part, nn.Module) for one in part.modules()
+        }
+        for key, session in list(manager.by_module.items()):
+            if key in pickled:
+                manager.before_save(session)
+            session.common.note_write()
+        original_save(obj, *arguments, **options)
 
     @wraps(original_train)
     def train(module: nn.Module, mode: bool = True) -> nn.Module:
@@ -266,6 +279,7 @@ def _patch_looks(manager: SessionManager) -> None:
         return original_cpu(module)
 
     _install(nn.Module, state_dict=state_dict, train=train, cpu=cpu)
+    torch.save = save
 
 
 def _patch_backward(manager: SessionManager) -> None:

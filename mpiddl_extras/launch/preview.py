@@ -35,6 +35,7 @@ class Preview:
         self._has_uncounted_step = False
         rounds.coordinator.tasks_by_action[REMEMBER] = self._remember
         rounds.coordinator.tasks_by_action[READ_AND_UNDO] = self._read_and_undo
+        rounds.coordinator.served_when_closed |= {REMEMBER, READ_AND_UNDO}
 
     def show(self, has_uncounted_step: bool) -> Task[None]:
         """Put the common model into the parameters and buffers; collective on the workers."""

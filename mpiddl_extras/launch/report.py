@@ -18,6 +18,7 @@ models get a suffix, as in model-2.pt. The closing line has these figures:
 import time
 from pathlib import Path
 from statistics import fmean
+from typing import NamedTuple
 
 import torch
 
@@ -30,6 +31,24 @@ from mpiddl_extras.launch.messages import notify
 from mpiddl_extras.launch.session import DDPSession
 
 LONG_WAIT = 0.25  # of the run; the closing line then names the choice of `auto`
+
+
+class FinalSave(NamedTuple):
+    """A worker's last save, when it begins to close; see `common_model.Save`."""
+
+    step: int
+    is_own: bool
+    is_final: bool  # whether it held the worker's own weights, after its last step
+    is_written: bool
+    has_optimizer_state: bool
+
+    @classmethod
+    def of(cls, session: DDPSession) -> FinalSave:
+        """Return that of `session`."""
+        common = session.common
+        save = common.last_save
+        has_state = common.step_of_optimizer_state == save.step
+        return cls(save.step, save.is_own, common.has_saved_own(), save.is_written, has_state)
 
 
 def summary(session: DDPSession) -> str:
@@ -95,18 +114,36 @@ def report(session: DDPSession) -> None:
     outer = f", outer {algorithm.outer}" if algorithm.outer else ""
     notify(f"{algorithm.text}{outer}: {summary(session)}", workers)
 
-    step, _, is_local = session.common.last_save
-    step, is_local = max(workers.allgather((step, is_local)))
-
     if (file := session.settings.save) and workers.rank == 0:
         with system_errors(), atomic_write(Path(file)) as saved:
             torch.save(session.model.state_dict(), saved)
         notify(f"wrote the state dict of the final model to {file}", workers)
 
-    if is_local:
-        notify(
-            f"the script took the model's state dict after step {step}, when it was one "
-            "worker's own, so what it saved may lack the others' latest steps. For the common "
-            "model, call torch.distributed.barrier() before saving, or pass --save FILE",
-            workers,
-        )
+
+def report_save(session: DDPSession, own: FinalSave) -> str:
+    """Report a last save of a worker's own weights; return the error, if it is one. Collective."""
+    workers = session.workers
+    saves: list[FinalSave] = workers.allgather(own)
+    message = (
+        "the script took the model's state dict after step {}, when it was one worker's own, so "
+        "what it saved may lack the others' latest steps. For the common model, call "
+        "torch.distributed.barrier() on all ranks before saving, or pass --save FILE"
+    )
+    if _loses_steps(saves) and not session.settings.save:
+        return message.format(max(save.step for save in saves if save.is_final))
+
+    step, is_own = max((save.step, save.is_own) for save in saves)
+    if is_own:
+        notify(message.format(step), workers)
+    return ""
+
+
+def _loses_steps(saves: list[FinalSave]) -> bool:
+    """Return whether the script has taken away one worker's own model as its result.
+
+    If every worker has taken its own, it has not if none wrote that, or if each wrote a checkpoint.
+    """
+    if not all(save.is_final for save in saves):
+        return any(save.is_final for save in saves)
+    are_checkpoints = all(save.is_written and save.has_optimizer_state for save in saves)
+    return len(saves) > 1 and any(save.is_written for save in saves) and not are_checkpoints

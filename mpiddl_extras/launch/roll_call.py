@@ -23,6 +23,7 @@ MAX_FAILURES = 2  # in a row, after which a place in the script calls the roll n
 ARRIVED, ALL_PRESENT, ABSENT = range(3)
 
 Occasion = tuple[float, int]  # the progress of training, and the successful calls before
+NEVER: Occasion = (inf, 0)
 
 
 class RollCall:
@@ -47,7 +48,11 @@ class RollCall:
 
     def leave(self) -> None:
         """Tell the others that this worker comes to no further call."""
-        self.waits.send(self.owner, ((inf, 0), ABSENT))
+        self.waits.send(self.owner, (NEVER, ABSENT))
+
+    def have_all_left(self) -> bool:
+        """Return whether all other workers are known to have called `leave`."""
+        return self._answers[NEVER, ABSENT] == self.others
 
     def all_present(self, progress: int, site: int, is_needed: Callable[[], bool]) -> bool:
         """Return whether all workers call this at the same `progress`; they all get one result."""

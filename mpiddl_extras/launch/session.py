@@ -32,6 +32,7 @@ from mpiddl_extras.ladder import RUNGS
 from mpiddl_extras.launch.auto import MOVED_ZEROS, AutoState, Workload
 from mpiddl_extras.launch.common_model import CommonModel
 from mpiddl_extras.launch.exchange import LaunchedExchange, PassListener, open_exchange
+from mpiddl_extras.launch.final_save import Offers
 from mpiddl_extras.launch.messages import notify
 from mpiddl_extras.launch.passes import Passes
 from mpiddl_extras.launch.roll_call import RollCall
@@ -88,6 +89,7 @@ class DDPSession:
         self.workers = duplicate(self.group.comm)  # a thread of the script may use the group's
         self.owner = waits.register(self.workers, *CHANNELS)
         self.roll_call = RollCall(waits, self.owner, self.workers.size, serve_peers)
+        self.offers = Offers(waits, self.workers)
 
         self.skipped = SkippedSteps(exchange.flat.parameters)
         self.passes = Passes(self.skipped)
@@ -180,6 +182,11 @@ class DDPSession:
     def position(self) -> Position:
         """How far this worker has come."""
         return Position(self.exchange.steps, self.passes.expected)
+
+    @property
+    def progress(self) -> int:
+        """A count that is equal on workers that can form the common model now."""
+        return (self.passes.synced or self.new_steps) if self.keeps_in_step else 0
 
     @contextmanager
     def in_round(self) -> Iterator[None]:

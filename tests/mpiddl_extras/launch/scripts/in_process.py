@@ -18,7 +18,7 @@ PATCHED = (
     *(torch.nn.parallel.DistributedDataParallel, dist.fsdp.FullyShardedDataParallel),
     *(torch.optim.Optimizer, torch.amp.GradScaler, torch.nn.Module),
     *(dist.checkpoint.state_dict, dist.checkpoint.default_planner),
-    *(dist.checkpoint, dist.checkpoint.state_dict_saver),
+    *(dist.checkpoint, dist.checkpoint.state_dict_saver, torch),
 )
 functions = []
 

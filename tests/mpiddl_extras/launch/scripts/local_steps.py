@@ -3,9 +3,11 @@
 These tests share the job of checks.py.
 """
 
+import io
 import re
 import time
 import warnings
+from contextlib import nullcontext
 from copy import deepcopy
 from functools import partial
 
@@ -15,6 +17,7 @@ import torch.distributed as dist
 import torch.distributed.checkpoint as dcp
 from torch.nn.parallel import DistributedDataParallel as DDP
 
+from mpiddl_extras.launch import final_save
 from tests.mpiddl_extras.launch.scripts.checks import (
     DILOCO,
     RANK,
@@ -187,15 +190,115 @@ def test_what_the_script_does_to_the_shown_model_is_kept_or_undone():
     same(values(run(script, "local:4", None, True)), values(run(script, "local:4", None, False)))
 
 
-def test_saving_alone_is_reported_and_an_option_writes_the_final_model(tmp_path, capsys):
+@pytest.fixture
+def patient(monkeypatch):
+    """Let a save meet its peers, however busy the machine is."""
+    monkeypatch.setattr(final_save, "GRACE", 60.0)
+
+
+def saved_weights(saved):
+    file = io.BytesIO()
+    torch.save(saved, file)
+    file.seek(0)
+    loaded = torch.load(file, weights_only=False)
+    return list((loaded if isinstance(loaded, dict) else loaded.state_dict()).values())
+
+
+@pytest.mark.usefixtures("patient")
+@pytest.mark.parametrize("peers", ["close", "barrier"])
+@pytest.mark.parametrize(
+    "variant",
+    [SPARSE, "local:2 / gossip:path", "local:4 / ps", "asp / ps", "asp / pairwise:path"]
+    + sweep(quick=[], full=["local:4 / easgd", "ssp:1,period=2", "ssp:1 / gossip:ring"]),
+)
+def test_a_save_after_the_last_step_gets_the_final_model(variant, peers, capsys):
+    def script():
+        count = 1 if variant.startswith(("asp", "ssp")) else 2
+        models = torch.nn.Sequential(*(DDP(network()) for _ in range(count)))
+        last = models[-1]
+        steps(models, adam(models), batches(7))
+        saved = RANK == 0 and saved_weights(last.module if peers == "close" else last.state_dict())
+        if peers == "barrier":
+            dist.barrier()
+        return saved, last
+
+    saved, model = run(script, variant)
+    same(WORLD.bcast(saved), values([model]))
+    assert SAVED_ALONE not in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("patient")
+@pytest.mark.parametrize("variant", ["local:2 / ps", "asp / ps", "asp / gossip:ring"])
+@pytest.mark.parametrize("peer_steps", [0, 3])
+def test_a_save_gets_the_final_model_after_the_peers_have_closed_early(variant, peer_steps):
+    def script():
+        model = DDP(network())
+        steps(model, adam(model), batches(9)[: peer_steps if RANK else 9])
+        return RANK == 0 and saved_weights(model.state_dict()), model
+
+    saved, model = run(script, variant)
+    same(WORLD.bcast(saved), values([model]))
+
+
+@pytest.mark.parametrize("variant", [SPARSE, "asp / ps"])
+def test_a_save_during_training_depends_on_nobody(variant):
+    def script():
+        model = DDP(network())
+
+        def save(step):
+            if step % 3 == 0:
+                WORLD.bcast(RANK == 0 and saved_weights(model.state_dict()))
+
+        steps(model, adam(model), batches(7), save)
+
+    run(script, variant)
+
+
+@pytest.mark.usefixtures("patient")
+@pytest.mark.parametrize("variant", [SPARSE, "local:2 / gossip:path", "local:4 / ps"])
+def test_a_save_before_a_barrier_does_not_change_training(variant):
+    def script(saves):
+        model = DDP(network())
+
+        def save(step):
+            if saves and step == 3:
+                if RANK == 0:
+                    saved_weights(model.state_dict())
+                dist.barrier()
+
+        steps(model, adam(model), batches(7), save)
+        return [model]
+
+    same(values(run(script, variant, None, True)), values(run(script, variant, None, False)))
+
+
+@pytest.mark.parametrize(
+    ("writers", "with_optimizer", "fails"),
+    [("first", True, True), ("all", False, True), ("all", True, False), ("none", False, False)],
+)
+def test_own_final_models_fail_the_job_unless_they_are_checkpoints(writers, with_optimizer, fails):
+    def script():
+        model = DDP(network())
+        steps(model, optimizer := adam(model), batches(3))
+        state = [model.state_dict(), with_optimizer and optimizer.state_dict()]
+        if writers == "all" or (writers == "first" and RANK == 0):
+            torch.save(state, io.BytesIO())
+
+    with pytest.raises(SystemExit, match="2") if fails else nullcontext():
+        run(script, "local:2")
+
+
+def test_saving_alone_fails_the_job_and_an_option_writes_the_final_model(tmp_path, capsys):
     def script():
         model = DDP(network())
         steps(model, adam(model), batches(3))
         if RANK == 0:
             model.module.state_dict()
+        WORLD.Barrier()  # where the launcher cannot ask the others
         return model
 
-    run(script, "local:2")
+    with pytest.raises(SystemExit, match="2"):
+        run(script, "local:2")
     assert capsys.readouterr().err.count(f"{SAVED_ALONE} after step 3") == (RANK == 0)
     folder = WORLD.bcast(tmp_path)
     model = call(seeded(script), *options("local:2"), "--save", str(folder / "final.pt"))
