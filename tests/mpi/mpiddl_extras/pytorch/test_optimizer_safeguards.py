@@ -155,6 +155,15 @@ def test_weights_that_one_rank_sets_are_refused_in_the_first_step(comm, variant,
         train(model, opt, 1)
 
 
+def test_a_worker_that_omits_the_only_step_holds_nobody_up(comm):
+    opt = distributed(model := network())
+    loss_of(model).backward()
+    if comm.rank:
+        opt.step()
+    with pytest.raises(ConfigurationError, match="differ in close"):
+        opt.close()
+
+
 def test_frozen_parameters_may_be_loaded_alike_or_ignored(comm):
     model = with_frozen_layer()
     model._ddp_params_and_buffers_to_ignore = ["0.bias"]
