@@ -23,7 +23,6 @@ from mpi4py import MPI
 from mpiddl_extras.launch.exchange import LaunchedExchange
 from mpiddl_extras.launch.roll_call import POLL_INTERVAL
 from mpiddl_extras.launch.waits import Channel, Waits
-from mpiddl_extras.pytorch.process_group.group import serve_peers
 
 GRACE = 0.5  # seconds
 ASK = "ask"
@@ -81,18 +80,21 @@ class Offers:
         )
 
     def gather(self, exchange: LaunchedExchange, progress: int, may_pause: bool) -> bool:
-        """Return whether the other workers will form the common model with this one."""
+        """Return whether the other workers will form the common model with this one.
+
+        This does not poll the exchange, since a save must succeed after a peer has failed.
+        """
         deadline = time.monotonic() + GRACE * may_pause
-        while True:
-            serve_peers()
+        while not exchange.driver.error:
             if is_alone(exchange):
                 return True
             if self.all_wait(progress):
                 self.waits.send(self.owner, ASK)
                 return True
             if time.monotonic() >= deadline:
-                return False
+                break
             time.sleep(POLL_INTERVAL)
+        return False
 
 
 def is_alone(exchange: LaunchedExchange) -> bool:

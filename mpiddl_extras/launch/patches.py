@@ -264,7 +264,8 @@ def _patch_looks(manager: SessionManager) -> None:
         for key, session in list(manager.by_module.items()):
             if key in pickled:
                 manager.before_save(session)
-            session.common.note_write()
+            if not torch.is_storage(obj):  # as when a tensor is pickled for a collective
+                session.common.note_write()
         original_save(obj, *arguments, **options)
 
     @wraps(original_train)

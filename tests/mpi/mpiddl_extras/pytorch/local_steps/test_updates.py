@@ -3,7 +3,7 @@
 tests/mpiddl_extras/launch/scripts/local_steps.py has the cases under `launch`.
 """
 
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 
 import pytest
 
@@ -27,10 +27,10 @@ pytestmark = [
 
 
 @pytest.mark.parametrize("variant", ["bsp", "local:2", "bsp / gossip:ring", "asp / ps"])
-def test_updates_without_a_step_are_reported(comm, variant):
+def test_updates_without_a_step_are_averaged_or_refused(comm, variant):
     model = network()
-    expected = nullcontext() if variant == "bsp" else pytest.warns(UserWarning, match="never")
-    with expected, suppress(ConfigurationError), distributed(model, variant):  # replicas differ
+    refusal = pytest.raises(ConfigurationError, match="never called")
+    with nullcontext() if variant == "bsp" else refusal, distributed(model, variant):
         for _ in range(3):
             model.zero_grad()
             loss_of(model).backward()
