@@ -46,6 +46,7 @@ class Save:
     site: int = 0
     is_own: bool = False  # whether it held the worker's own weights, and not the common ones
     is_written: bool = False  # whether `torch.save` has run while the model still held those
+    is_reloaded: bool = False  # whether the script has loaded weights since, as to restore a backup
 
 
 class Habits:
@@ -174,6 +175,10 @@ class CommonModel:
         """Note a call of `torch.save`. A state dict refers to the parameters as they are now."""
         if self.has_saved_own() and not self._views:
             self.last_save.is_written = True
+
+    def note_load(self, values: dict[Tensor, object], assign: bool) -> None:
+        """Note that the script loads weights."""
+        self.last_save.is_reloaded = True
 
     def has_saved_own(self) -> bool:
         """Return whether the last save held this worker's own weights, and no step has followed."""

@@ -38,7 +38,7 @@ class FinalSave(NamedTuple):
 
     step: int
     is_own: bool
-    is_final: bool  # whether it held the worker's own weights, after its last step
+    is_final: bool  # whether it held the worker's own weights after its last step, not as a backup
     is_written: bool
     has_optimizer_state: bool
 
@@ -48,7 +48,9 @@ class FinalSave(NamedTuple):
         common = session.common
         save = common.last_save
         has_state = common.step_of_optimizer_state == save.step
-        return cls(save.step, save.is_own, common.has_saved_own(), save.is_written, has_state)
+        is_backup = save.is_reloaded and not save.is_written
+        is_final = common.has_saved_own() and not is_backup
+        return cls(save.step, save.is_own, is_final, save.is_written, has_state)
 
 
 def summary(session: DDPSession) -> str:

@@ -124,6 +124,9 @@ class DDPSession:
         self.core = exchange.core
         self.flat = exchange.flat  # the parameters that were trainable when the model was wrapped
         exchange.set_timeout(self.group.timeout)
+        if exchange.rounds:
+            note_load = self.common.note_load
+            exchange.state_dicts.call_before_loads(self.model, self.flat.parameters, note_load)
         moves_zeros = not exchange.rounds and not keeps_zeros(self.core.variant.channel.compressor)
         if moves_zeros and not self._has_noted_zeros:
             notify(MOVED_ZEROS, self.workers)
