@@ -504,7 +504,7 @@ def _has_header(sample: Sequence[_Record], names: Collection[str], notices: list
         numeric = [[cell, *others] for cell, others in columns if is_numeric(cell)]
         years, evenly_spaced, apart = signs_of_names(numeric[:SAMPLE_CELLS])
         is_axis = (years and len(numbers) > 1) or evenly_spaced
-        header = (is_axis and apart) or (years and bool(texts) and (is_axis or apart))
+        header = is_axis and (apart or (years and bool(texts)))
         if not header and not (texts and (years or evenly_spaced or apart)):
             return False
 

@@ -23,7 +23,6 @@ def parsed(first, rows):
         (",2019,2020,2021", RATES),
         ("sample,400.5,402.5,404.5", RATES),
         ("900,902,904", SPECTRA),
-        ("country,2019", [row.rsplit(",", 2)[0] for row in RATES]),
     ],
 )
 def test_years_and_wavelengths_are_names(first, rows):
@@ -41,6 +40,7 @@ def test_years_and_wavelengths_are_names(first, rows):
         ("0,900.5", [f"{k},{1 / k}" for k in range(1, 12)], False),
         ("Ann,1905,1990", [f"name{k},{1900 + k},{1980 + k}" for k in range(12)], False),
         ("land,5,6,7", RATES, True),
+        ("straggler,2000", [row.rsplit(",", 2)[0] for row in RATES], True),
         ("size,64,128,512", RATES, True),
     ],
 )
