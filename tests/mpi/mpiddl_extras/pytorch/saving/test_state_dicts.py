@@ -356,3 +356,20 @@ def test_the_step_with_which_torchs_checkpoint_creates_state_is_not_counted(vari
     with mpiddl.pytorch.DistributedOptimizer(model, adam, variant) as opt:
         assert get_optimizer_state_dict(model, opt)["state"]
         assert opt.steps == 0
+
+
+def test_a_new_state_dict_has_a_format_and_so_no_former_spelling(comm):
+    model, opt = start("bsp / allreduce / ef+qsgd")
+    with opt:
+        train(model, opt, 2)
+        saved = deepcopy(opt.state_dict())
+    _, opt = start("bsp / allreduce / ecq+qsgd")
+    with opt, warnings.catch_warnings(record=True, action="always") as caught:
+        opt.load_state_dict(saved)
+    assert any("residuals" in str(warning.message) for warning in caught)
+
+
+def test_a_name_that_a_checkpoint_cannot_store_is_refused(comm):
+    model = torch.nn.ModuleDict({"gr\udcf6\udcdfe": network()})
+    with pytest.raises(ConfigurationError, match="cannot store"):
+        mpiddl.pytorch.DistributedOptimizer(model, torch.optim.SGD(model.parameters()), "bsp")
