@@ -48,6 +48,7 @@ class Accordion(AdaptiveWrapper):
     by: float = 10
     feedback: bool = field(default=False, kw_only=True)  # see `UpdateAwareState`
 
+    keeps_scale = True
     keeps_zeros = IF_INNER_KEEPS_ZEROS
     stalls_under_adam = False
 

@@ -48,6 +48,7 @@ class AdaComp(VariableSparsifier):
     size: int = 500
     feedback: bool = field(default=False, kw_only=True)  # see `UpdateAwareState`
 
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = True
 

@@ -28,6 +28,7 @@ class DelayedCompression(StagedWrapper):
 
     messages: int = 100
 
+    keeps_scale = True
     keeps_zeros = IF_INNER_KEEPS_ZEROS
     stalls_under_adam = False
 

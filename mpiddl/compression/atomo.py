@@ -27,6 +27,7 @@ from mpiddl.compression.low_rank import LowRankCompressor, LowRankFactors
 class Atomo(LowRankCompressor):
     """Send sampled singular vectors. See `LowRankCompressor` for `rank`."""
 
+    keeps_scale = True
     keeps_zeros = False
     stalls_under_adam = False
 

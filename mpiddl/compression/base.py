@@ -65,12 +65,15 @@ class MessageKey(NamedTuple):
 class BaseCompressor(ComponentSpec):
     """Base class for compressors, with defaults for the `Compressor` protocol.
 
-    Two class attributes describe a compressor to the PyTorch interfaces. A subclass with a name of
-    its own is another compressor, so it should set them again. Otherwise only a wrapper keeps
+    Three class attributes describe a compressor to the training interfaces. A subclass with a name
+    of its own is another compressor, so it should set them again. Otherwise only a wrapper keeps
     zeros, if its inner compressor does, and a name with a word such as ``topk`` draws the warning.
 
     Attributes
     ----------
+    keeps_scale : bool or None
+        Whether C(a v) = a C(v) for every power of two a, provided that a nested compressor keeps
+        scale too. `Trainer` refuses unequal weights unless this is true.
     keeps_zeros : bool or None
         Whether every zero entry is known to be decoded as zero. Otherwise the workers take extra
         steps to keep unused weights unchanged, or warn where they cannot.
@@ -82,6 +85,7 @@ class BaseCompressor(ComponentSpec):
     allreducible: ClassVar[bool] = False  # if True, `ChannelState.average` replaces the all-gather
     single_phase: ClassVar[bool] = True  # whether averaging takes a single exchange
     fixed_size: ClassVar[bool] = True
+    keeps_scale: ClassVar[bool | None] = None
     keeps_zeros: ClassVar[bool | None] = None
     stalls_under_adam: ClassVar[bool | None] = None
 
@@ -103,11 +107,11 @@ class BaseCompressor(ComponentSpec):
         raise NotImplementedError
 
 
-def declares(compressor: object, attribute: str, default: bool = False) -> bool:
-    """Return `attribute`, or `default` if it is unset or inherited from another compressor."""
-    for cls in type(compressor).__mro__:
+def declares(part: object, attribute: str, default: bool = False) -> bool:
+    """Return `attribute`, or `default` if it is unset or inherited from a part of another name."""
+    for cls in type(part).__mro__:
         if attribute in vars(cls):
-            value = getattr(compressor, attribute)
+            value = getattr(part, attribute)
             return default if value is None else value is True
         if "name" in vars(cls):
             break

@@ -29,6 +29,7 @@ class Bernoulli(RandK):
     """Send each entry independently with probability `ratio`."""
 
     fixed_size: ClassVar[bool] = False
+    keeps_scale = True
     keeps_zeros = IF_INNER_KEEPS_ZEROS
     stalls_under_adam = False
 

@@ -30,6 +30,7 @@ BFLOAT16_MAX = (2 - 2.0**-7) * 2.0**127
 class BFloat16(BaseCompressor):
     """Send bfloat16 numbers."""
 
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = False
 

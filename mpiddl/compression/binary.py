@@ -27,6 +27,7 @@ class SparseBinary(Sparsifier):
     """Send the indices and mean of the largest entries of one sign. See `Sparsifier`."""
 
     fixed_size: ClassVar[bool] = False
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = True
 

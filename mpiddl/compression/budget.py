@@ -39,6 +39,7 @@ class ErrorBudget(AdaptiveWrapper):
 
     lost: float = 0.1
 
+    keeps_scale = True
     keeps_zeros = IF_INNER_KEEPS_ZEROS
     stalls_under_adam = False
 

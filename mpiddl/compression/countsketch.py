@@ -43,6 +43,7 @@ class CountSketch(GlobalSparsifier):
     rows: int = 3
     columns: int = 4
 
+    keeps_scale = True
     keeps_zeros = False
     stalls_under_adam = True
 

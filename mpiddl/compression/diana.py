@@ -29,6 +29,8 @@ class Diana(Difference):
 
     scaled: bool = field(default=True, init=False)  # not an option: h always moves by a q
 
+    keeps_scale = True
+
     def open(self, like: Array, key: MessageKey, start: Array | None = None) -> DianaState:
         """Return the state for vectors like `like` (b,), with references at `start` or 0."""
         inner = open_compressor(self.compressor, like, key)

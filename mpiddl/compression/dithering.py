@@ -37,6 +37,7 @@ class Dithering(DecodesByBlocks, LevelQuantizer):
     """Quantize to geometrically spaced levels. See `LevelQuantizer` for `levels`."""
 
     max_levels: ClassVar[int] = 127  # 2^-126 of the norm; a sign and a level fit into 8 bits
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = False
 

@@ -41,6 +41,7 @@ class Elias(QSGD):
     sparse: bool = field(default=False, kw_only=True)
 
     fixed_size: ClassVar[bool] = False
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = False
 

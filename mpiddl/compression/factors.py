@@ -32,6 +32,7 @@ def shared_normals(like: Array, key: MessageKey) -> Array:
 class SufficientFactors(LowRankCompressor):
     """Send randomized low-rank factors. See `LowRankCompressor` for `rank`."""
 
+    keeps_scale = True
     keeps_zeros = False
     stalls_under_adam = False
 

@@ -30,6 +30,7 @@ from mpiddl.compression.wire import WireFormat
 class Half(BaseCompressor):
     """Send float16 numbers."""
 
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = False
 

@@ -31,6 +31,7 @@ MAX_ADJUSTMENTS = 3
 class GaussianK(Sparsifier, VariableSparsifier):
     """Send about `ratio` of the entries, above a Gaussian estimate of the top-k threshold."""
 
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = True
 

@@ -38,6 +38,7 @@ class GradiVeQ(SufficientFactors):
     allreducible: ClassVar[bool] = True
     single_phase: ClassVar[bool] = False
     fixed_size: ClassVar[bool] = False
+    keeps_scale = True
     keeps_zeros = False
     stalls_under_adam = False
 

@@ -30,6 +30,7 @@ from mpiddl.compression.sparse import topk_indices
 class GTopK(GlobalSparsifier):
     """Global top-k by pairwise merging. See `Sparsifier` for `ratio`."""
 
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = True
 

@@ -57,6 +57,7 @@ class Int8(DecodesByBlocks, BaseCompressor):
 
     block: int = 2048
 
+    keeps_scale = True
     keeps_zeros = False
     stalls_under_adam = False
 

@@ -28,6 +28,7 @@ class LowPass(BaseChannel):
 
     beta: float = 0.1
     has_residual: ClassVar[bool] = True
+    keeps_scale = True
 
     def __post_init__(self) -> None:
         check_interval(self.beta, "(0, 1]", "lp requires beta", f"lp:0.1+{self.compressor}")

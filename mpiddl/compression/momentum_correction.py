@@ -60,6 +60,11 @@ class MomentumCorrection(BaseChannel):
                 f"mc requires a positive clipping norm, got clip={self.clip!r}: use clip=1"
             )
 
+    @property
+    def keeps_scale(self) -> bool:  # type: ignore[override]
+        """Whether no update is clipped to a fixed norm."""
+        return self.clip == inf
+
     def open(
         self, like: Array, key: MessageKey, start: Array | None = None
     ) -> MomentumCorrectionState:

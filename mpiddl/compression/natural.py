@@ -33,6 +33,7 @@ from mpiddl.compression.wire import WireFormat
 class NaturalCompression(DecodesByBlocks, BaseCompressor):
     """Send signs and exponents."""
 
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = False
 

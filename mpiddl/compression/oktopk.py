@@ -37,6 +37,7 @@ class OkTopK(GlobalSparsifier):
     """Global top-k by a sparse reduce-scatter and all-gather. See `Sparsifier` for `ratio`."""
 
     fixed_size: ClassVar[bool] = False
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = True
 

@@ -30,6 +30,7 @@ from mpiddl.compression.wire import WireFormat
 class OneBit(DecodesByBlocks, BaseCompressor):
     """Quantize each entry to the mean of the entries with the same sign."""
 
+    keeps_scale = True
     keeps_zeros = False
     stalls_under_adam = True
 

@@ -31,6 +31,7 @@ class MinVarianceSparsifier(Sparsifier):
     """Send `ratio` b entries on average, chosen by importance sampling."""
 
     fixed_size: ClassVar[bool] = False
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = False
 

@@ -34,6 +34,7 @@ class PowerSGD(SufficientFactors):
 
     allreducible: ClassVar[bool] = True
     single_phase: ClassVar[bool] = False
+    keeps_scale = True
     keeps_zeros = False
     stalls_under_adam = False
 

@@ -55,6 +55,7 @@ class QSGD(DecodesByBlocks, LevelQuantizer):
     dither: str = "exact"
 
     max_levels: ClassVar[int] = 2**15 - 1  # a sign and a level fit into 16 bits
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = False
 

@@ -30,6 +30,7 @@ class SampledTopK(Sparsifier, VariableSparsifier):
 
     sample: float = field(default=0.01, kw_only=True)
 
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = True
 

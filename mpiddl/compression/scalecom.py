@@ -31,6 +31,7 @@ from mpiddl.compression.sparse import nan_unless_finite, topk_indices
 class ScaleCom(GlobalSparsifier):
     """Send the entries selected by the current leader. See `Sparsifier` for `ratio`."""
 
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = True
 

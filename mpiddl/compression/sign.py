@@ -27,6 +27,7 @@ class ScaledSign(DecodesByBlocks, BaseCompressor):
     """Send the sign of every entry and the mean magnitude."""
 
     sends_mean_magnitude: ClassVar[bool] = True
+    keeps_scale = True
     keeps_zeros = False
     stalls_under_adam = True
 

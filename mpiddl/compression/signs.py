@@ -28,6 +28,7 @@ from mpiddl.errors import ConfigurationError
 class UnscaledSign(DecodesByBlocks, BaseCompressor):
     """Send the sign of each entry, decoded as +1 or -1."""
 
+    keeps_scale = False
     keeps_zeros = False
     stalls_under_adam = True
 

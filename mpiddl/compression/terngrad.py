@@ -78,6 +78,7 @@ class TernGrad(DecodesByBlocks, BaseCompressor):
     scale: str = "own"
     bucket: int = field(default=0, kw_only=True)
 
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = False
 

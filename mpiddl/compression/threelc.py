@@ -39,6 +39,7 @@ class ThreeLC(BaseCompressor):
     sparsity: float = 1.0
 
     fixed_size: ClassVar[bool] = False
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = False
 

@@ -42,6 +42,11 @@ class Threshold(VariableSparsifier):
                 "threshold:0.001"
             )
 
+    @property
+    def keeps_scale(self) -> bool:  # type: ignore[override]
+        """Whether the same entries pass at every scale."""
+        return not self.least
+
     def select(self, v: Array, key: MessageKey) -> Array:
         """Return the indices where `v` (b,) reaches the threshold, or that of its largest entry."""
         return indices_above(v, min(self.least, float(np.finfo(v.dtype).max)))

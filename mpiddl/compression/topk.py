@@ -34,6 +34,7 @@ class TopK(Sparsifier, IndexedSparsifier):
     The base classes in sparse.py write and read the payload.
     """
 
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = True
 

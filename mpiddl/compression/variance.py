@@ -42,6 +42,7 @@ class VarianceSparsifier(VariableSparsifier):
 
     times: float = 1.5
 
+    keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = False
 

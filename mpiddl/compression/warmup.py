@@ -37,6 +37,7 @@ class Warmup(StagedWrapper):
     by: float = 4
     inner: Compressor = field(default=TopK(0.001), kw_only=True)
 
+    keeps_scale = True
     keeps_zeros = IF_INNER_KEEPS_ZEROS
     stalls_under_adam = False
 

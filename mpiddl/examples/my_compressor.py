@@ -37,6 +37,7 @@ class MyRandomK(BaseCompressor):
 
     count: int = 4
 
+    keeps_scale = True  # twice the vector is decoded as twice the result
     keeps_zeros = True  # a zero entry is always decoded as zero
     stalls_under_adam = True  # it sends only signs or a few entries
 

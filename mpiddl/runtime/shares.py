@@ -5,7 +5,7 @@ Source  McMahan et al., "Communication-efficient learning of deep networks from 
 Paper   x <- outer(x, sum_i w_i D_i / sum_i w_i)
 Idea    Worker i multiplies its update D_i by its share n w_i / sum_j w_j before it compresses it.
         The plain mean of these is the weighted one. Equal weights give shares of exactly 1.
-        This needs a compressor with C(a D) = a C(D) for a > 0.
+        Others need C(a D) = a C(D), which a channel and its compressors declare in `keeps_scale`.
 Update  mpiddl/replica.py::BucketState.push
 """
 
@@ -18,8 +18,8 @@ from typing import Any
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.scatter import nested_compressors
 from mpiddl.architecture.shared import Shared
-from mpiddl.compression.signs import UnscaledSign
-from mpiddl.compression.threshold import Threshold
+from mpiddl.compression import Channel
+from mpiddl.compression.base import declares
 from mpiddl.errors import ConfigurationError
 from mpiddl.optim import InnerOuterPair
 from mpiddl.optim.momentum import Momentum
@@ -32,6 +32,8 @@ def checked_weight(weight: Any) -> float | None:
     """Return `weight` as a float, or None if there is none."""
     if weight is None:
         return None
+    if getattr(weight, "shape", None) == ():  # a scalar of NumPy or CuPy
+        weight = weight.item()
     is_number = isinstance(weight, Real) and not isinstance(weight, bool)
     if not (is_number and 0 <= weight <= sys.float_info.max):
         raise ConfigurationError(
@@ -55,6 +57,8 @@ def shares_of(weights: Sequence[float | None], variant: Variant) -> tuple[float,
             f"weight has no exact meaning under {variant}, because {obstacle}: omit it, or use a "
             "variant such as local:4 / ps / sgd:0.1"
         )
+    if len(set(given)) > 1:
+        _require_scale(variant.channel)
     return tuple(float(weight * len(given) / total) for weight in given)
 
 
@@ -70,10 +74,20 @@ def _obstacle(variant: Variant) -> str:
         return f"{outer} needs more than the mean of the updates"
     if variant.timing_dependent and type(outer) not in (SGD, Momentum):
         return f"the server applies {outer}, which is not linear, to each worker's update alone"
-
-    for compressor in nested_compressors(variant.channel.compressor):
-        if isinstance(compressor, UnscaledSign):
-            return f"{compressor} drops the size of an update, and with it the weight"
-        if isinstance(compressor, Threshold) and compressor.least:
-            return f"the weight would change which entries pass {compressor}"
     return ""
+
+
+def _require_scale(channel: Channel) -> None:
+    """Raise ConfigurationError unless `channel` and all its compressors keep scale."""
+    for part in (channel, *nested_compressors(channel.compressor)):
+        if declares(part, "keeps_scale"):
+            continue
+        if declares(part, "keeps_scale", default=True):
+            raise ConfigurationError(
+                f"weight is refused, because {part} does not declare whether it keeps the scale of "
+                f"an update: if C(2 v) = 2 C(v), set keeps_scale = True in {type(part).__name__}"
+            )
+        raise ConfigurationError(
+            f"weight has no exact meaning, because {part} does not keep the scale of an update, "
+            "which carries the weight: omit it, or use a channel such as ef+topk:0.01"
+        )

@@ -4,10 +4,11 @@ The stream may change between calls: Lightning wraps a model on one and trains i
 progress thread has no stream of its own, and continues on that of the latest call.
 """
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any
 
-from mpiddl.devices import Stream, wait_for
+from mpiddl.devices import Cuda, Stream, wait_for
 
 
 class CallerStream[S: Stream]:
@@ -31,3 +32,35 @@ class CallerStream[S: Stream]:
     def use(self) -> AbstractContextManager[None]:
         """Return a context in which any thread queues its work on the latest stream."""
         return self._use(self.latest)
+
+
+class CupyStream(CallerStream[Any]):
+    """The caller's CuPy stream on `gpu`, with a memory pool of the session's own.
+
+    CuPy offers a freed array at once to the stream that allocated it, although a kernel on another
+    stream may have yet to read it. The pool keeps such memory from the caller until that has run.
+    """
+
+    def __init__(self, gpu: Cuda) -> None:
+        super().__init__(gpu.current_stream, gpu.use_stream)
+        self._gpu = gpu
+        self._pool = gpu.new_pool()
+
+    def follow(self) -> None:
+        """Move to this thread's stream, and then return what was freed on the previous one."""
+        previous = self.latest
+        super().follow()
+        if self.latest is not previous:
+            self.return_memory()
+
+    @contextmanager
+    def use(self) -> Iterator[None]:
+        """Queue work on the latest stream, and allocate from the pool."""
+        with super().use(), self._gpu.use_pool(self._pool):
+            yield
+            self._pool.free_all_blocks(self.latest)  # the caller's work there runs after ours
+
+    def return_memory(self) -> None:
+        """Give all freed memory back to the caller's allocator; no kernel may still need it."""
+        with super().use():
+            self._pool.free_all_blocks()

@@ -185,6 +185,11 @@ class DistributedOptimizer(Optimizer):  # type: ignore[misc]
         return getattr(self.optimizer, name)
 
     def __setattr__(self, name: str, value: Any) -> None:
+        if name in ("variant", "outer") and "variant" in vars(self):
+            raise AttributeError(
+                f"setting {name} would not change a DistributedOptimizer: close it, and pass "
+                f"{name} to the constructor of a new one"
+            )
         shared = name in ("param_groups", "state", "defaults")
         object.__setattr__(self.optimizer if shared else self, name, value)
 

@@ -60,6 +60,45 @@ def check_a_stream_for_each_step():
     np.testing.assert_array_equal(train(cupy), train(np))
 
 
+def check_batches_on_an_idle_stream(collective, folder):
+    """A batch must not get memory that a kernel of the trainer has yet to read."""
+    pair = cupy.cuda.Stream(non_blocking=True), cupy.cuda.Stream(non_blocking=True)
+
+    def train(xp):
+        with mpiddl.Trainer(xp.ones(64), f"ssp:1 / allreduce:{collective} / sgd:0.5") as trainer:
+            trainer._driver.stop_thread()  # it might wait for the other stream in time
+            for step in range(8):
+                with pair[step % 2]:
+                    batches = [xp.full(64, 1e6) for _ in range(8)]
+                    pair[step % 2].synchronize()  # before the other stream's work has run
+                    trainer.step(xp.arange(64.0) * (step + trainer.rank))
+                    if step % 3 == 1:
+                        trainer.save(folder)  # the next steps apply and free the pending means
+                    del batches
+        return on_host(trainer.params)
+
+    np.testing.assert_array_equal(train(cupy), train(np))
+
+
+def check_memory_comes_from_the_callers_pool_and_returns():
+    pool = cupy.cuda.MemoryPool()
+    start = cupy.ones(100_000)
+    with cupy.cuda.using_allocator(pool.malloc):
+        with mpiddl.Trainer(start, "ssp:1 / allreduce / sgd:0.5") as trainer:
+            for _ in range(4):
+                with cupy.cuda.Stream(non_blocking=True):
+                    trainer.step(start)
+            during = pool.used_bytes()
+        assert pool.used_bytes() < 2.1 * start.nbytes < during  # the model and the gradient stay
+
+
+def check_a_weight_on_the_gpu():
+    weight = cupy.ones(1 + 2 * mpiddl.rank(), "float32").sum()
+    with mpiddl.Trainer(cupy.zeros(64), "bsp / allreduce / sgd:1", weight=weight) as trainer:
+        trainer.step(cupy.full(64, 4.0 * trainer.rank))
+    assert on_host(trainer.params).tolist() == [-3] * 64
+
+
 def check_the_mean_model(variant):
     def train(xp):
         start = xp.arange(70_000, dtype="float32")  # sums and all-gathers send it in segments
@@ -105,6 +144,10 @@ if __name__ == "__main__":
     with guard():
         check_progress_thread_follows_the_caller()
         check_a_stream_for_each_step()
+        for collective in ("ring", "recursive_doubling"):
+            check_batches_on_an_idle_stream(collective, Path(sys.argv[1], collective))
+        check_memory_comes_from_the_callers_pool_and_returns()
+        check_a_weight_on_the_gpu()
         for exchange in ("ps", "gossip:ring", "allreduce / fp16"):
             check_the_mean_model(f"local:2 / {exchange}")
         emulated = Clock()

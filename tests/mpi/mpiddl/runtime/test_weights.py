@@ -224,6 +224,31 @@ def test_a_checkpoint_resumes_bitwise(comm, folder):
     assert np.array_equal(train(comm, variant, folder=folder), trainer.params)
 
 
+@pytest.mark.parametrize("text", ["bsp / ps", "local:4 / allreduce", "bsp / shared"])
+def test_the_gradient_of_a_worker_of_weight_zero_is_ignored(comm, text):
+    variant = mpiddl.Variant.parse(f"{text} / sgd:0.1")
+    weights = [0, 1, 3, 2][: comm.size]
+    own = np.full(ENTRIES, np.nan)
+    with open_trainer(comm, variant, weights) as trainer:
+        for _ in range(STEPS):
+            trainer.step(gradient(comm.rank, trainer.params) if comm.rank else own)
+    assert_close(trainer.params, expected_model(weights, period=variant.sync.period))
+    assert np.isnan(own).all()
+
+
+@pytest.mark.parametrize("light", [0, 1e-30])
+def test_a_light_first_worker_leaves_no_rounding_error_in_a_mean(comm, folder, light):
+    with open_trainer(comm, "local:4 / allreduce / sgd:0.1", [light, 1, 1, 1]) as trainer:
+        trainer.step(np.ones(ENTRIES))
+        if comm.rank == 0:
+            trainer.params[...] = 1e17
+        with trainer.mean_model():
+            mean = trainer.params.copy()
+        trainer.save(folder)
+    assert_close(mean, -0.1)
+    assert np.array_equal(mpiddl.load_model(folder)["params"], mean)
+
+
 def test_the_log_is_weighted(comm, folder):
     weights = np.array([3, 0, 1, 4][: comm.size])
     shares = weights / weights.sum()
@@ -263,6 +288,7 @@ def test_the_log_is_weighted(comm, folder):
         ("recipe:signum", "signs"),
         ("bsp / allreduce / each*signs", "signs"),
         ("bsp / allreduce / ef+threshold:0.1", "threshold"),
+        ("bsp / allreduce / mc:0.9,clip=0.01+topk:0.5", "clip"),
         ("recipe:one_bit_adam", "one_bit_adam"),
         ("local:4 / allreduce / int8 / whole / sgd:0.1>adaptive:1", "adaptive"),
     ],

@@ -58,3 +58,10 @@ def test_more_steps_before_an_allreduce(comm, monkeypatch, variant, place):
     steps = 2 if comm.rank else 9
     message = error_of_rank_0(comm, optimizer, lambda: take_steps(model, optimizer, steps))
     assert f"rank 0 in {place} steps" in message
+
+
+@pytest.mark.parametrize("name", ["variant", "outer"])
+def test_setting_the_algorithm_is_an_error(comm, name):
+    _, optimizer = tied_network(comm, "local:4")
+    with optimizer, pytest.raises(AttributeError, match="constructor"):
+        setattr(optimizer, name, "bsp")
