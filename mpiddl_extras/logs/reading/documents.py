@@ -124,6 +124,7 @@ def _rows(path: Path, lists: Lists, place: str) -> Iterator[dict[str, Any]]:
         check_size(path, max(map(len, lists.values())), MAX_ROWS, "rows")
         label = {"list": place} if place else {}
         has_own_grid = place and any(role_of(name) == "step" for name in lists)  # as runs may have
-        for epoch, values in enumerate(zip_longest(*lists.values(), fillvalue=[]), 1):
+        points: Iterator[tuple[Any, ...]] = zip_longest(*lists.values(), fillvalue=[])
+        for epoch, values in enumerate(points, 1):
             counter = {} if has_own_grid else {"epoch": epoch}
             yield label | counter | dict(zip(lists, values, strict=True))
