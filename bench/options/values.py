@@ -14,6 +14,8 @@ from mpiddl.registry import fold_name
 
 MAX_STEPS = 1_000_000
 MAX_SEEDS = 1_000
+MAX_BATCH = 4_096  # rows of a gradient; hundreds of runs hold theirs at once
+FULL_BATCH = "full"  # every gradient takes the worker's whole shard
 
 
 def arg_type[T](read: Callable[[str], T]) -> Callable[[str], T]:

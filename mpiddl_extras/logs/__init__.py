@@ -9,6 +9,7 @@ comparison         a curve against the bound
 symptoms           signs of a broken run that need no theorem
 check              the verdict by a theorem
 smoothing, baseline  the verdict against another run
+predicted          both commands with --problem, by `mpiddl.predict`
 verdict, plot      the outcome of either, and its figure
 cli, output        the two commands, and their lines and JSON
 reading            the reader of training logs

@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import math
 import os
 import sys
 from collections.abc import Callable, Iterable
@@ -12,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from mpiddl.system.saving import atomic_write, is_stream, why_unwritable
+from mpiddl_extras.logs import predicted
 from mpiddl_extras.logs.constants import number, parse_constants
 from theory.common.errors import InputError
 lazy from mpiddl_extras.logs import output, plot
@@ -30,8 +32,8 @@ def add_commands(commands: Any) -> None:
     """Add the parsers to the result of `ArgumentParser.add_subparsers`."""
     ask = commands.add_parser(
         "ask",
-        help="step size and iterations for your constants",
-        epilog="Exit status: 0 answered, 1 the bound never reaches the target, 2 bad input.",
+        help="step size and iterations, for your constants or on your data",
+        epilog="Exit status: 0 answered, 1 the target is never reached, 2 bad input.",
     )
     ask.add_argument("theorem", nargs="?", metavar="THEOREM", help="a name from the list command")
     ask.add_argument(
@@ -41,11 +43,16 @@ def add_commands(commands: Any) -> None:
         metavar="LOG",
         help="a file of log= or launch --log: its constants, and the useful number of workers",
     )
-    ask.add_argument("--epsilon", type=number, help="target for the bounded quantity")
+    ask.add_argument(
+        "--epsilon", type=number, help="target for the bounded quantity, or for f - f*"
+    )
+    ask.add_argument(
+        "--problem", metavar="NAME|FILE", help="predict each variant's steps on this linear problem"
+    )
 
     check = commands.add_parser(
         "check",
-        help="judge a training log by a theorem or against a baseline",
+        help="judge a training log by its predicted curve, a theorem or a baseline",
         epilog="Exit status: 0 HOLDS, 1 FAILS, 2 bad input, 3 UNDECIDED.",
     )
     check.add_argument(
@@ -58,6 +65,9 @@ def add_commands(commands: Any) -> None:
     )
 
     reference = check.add_mutually_exclusive_group(required=True)
+    reference.add_argument(
+        "--problem", metavar="NAME|FILE", help="compare with the curve predicted for a linear model"
+    )
     reference.add_argument("--theorem", metavar="NAME", help="see the list command")
     reference.add_argument(
         "--baseline",
@@ -115,6 +125,7 @@ def add_commands(commands: Any) -> None:
         parser.add_argument(
             "--format", type=str.lower, choices=("terminal", "json"), default="terminal"
         )
+    predicted.add_options(ask, check)
 
 
 def _print(output_format: str, lines: Iterable[tuple[str, str]], record: dict[str, Any]) -> None:
@@ -125,6 +136,12 @@ def _print(output_format: str, lines: Iterable[tuple[str, str]], record: dict[st
 
 
 def _ask(options: argparse.Namespace) -> int:
+    predicted.refuse_stray_options(options)
+    if options.problem:
+        table, costs = predicted.ask(options)
+        _print(options.format, table, costs)
+        return int(all(row["steps"] == math.inf for row in costs["variants"]))
+
     constants = parse_constants(options.set)
     lines = []
     record: dict[str, Any] = {}
@@ -162,8 +179,9 @@ def _pairs(arguments: list[str]) -> dict[str, str]:
 
 def _check(options: argparse.Namespace) -> int:
     constants = parse_constants(options.set)
-    has_stray_option = constants if options.baseline else options.slowdown is not None
-    if has_stray_option:
+    predicted.refuse_stray_options(options)
+    has_stray_slowdown = options.slowdown is not None and not options.baseline
+    if has_stray_slowdown or (constants and not options.theorem):
         raise InputError("--set goes with --theorem, and --slowdown with --baseline. Remove one")
     if options.plot and os.path.isdir(options.plot.parent):  # a missing folder is created later
         if reason := why_unwritable(options.plot):
@@ -175,7 +193,14 @@ def _check(options: argparse.Namespace) -> int:
     log = read(options.files, _pairs(options.column), steps_per_count=factors[0])
     plot_line = {}
 
-    if options.baseline:
+    lines: Iterable[tuple[str, str]]
+    record: dict[str, Any]
+    if options.problem:
+        finding, result, described, notes = predicted.check(options, log)
+        plot_line = _plot(options, "predicted", result.plot, notes)
+        lines = [*described, *log.report, *predicted.verdict_lines(finding, notes)]
+        record = predicted.check_json(finding, result, described, notes)
+    elif options.baseline:
         slowdown = MAX_SLOWDOWN if options.slowdown is None else options.slowdown
         columns = _pairs(options.baseline_column or options.column)
         base = read(options.baseline, columns, steps_per_count=factors[1])
@@ -191,6 +216,7 @@ def _check(options: argparse.Namespace) -> int:
         if evidence.curve:
             draw = partial(plot.figure, evidence.curve, finding, evidence)
             plot_line = _plot(options, evidence.bound.theorem.name, draw, evidence.notes)
+        evidence.notes.append(predicted.FOR_LINEAR_MODELS)
         lines = output.check_lines(finding, evidence, log.report)
         record = output.check_json(finding, evidence)
 

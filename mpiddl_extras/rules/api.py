@@ -2,26 +2,28 @@
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
-from os import PathLike, fspath
-from typing import NamedTuple, cast
-from warnings import warn
+from typing import cast
 
 from bench.harness.sweep import round_up
 from bench.harness.variants import parse_spec, resolve_auto_density
-from bench.inputs.dataset import Dataset
-from bench.inputs.datasets import from_arrays
-from bench.options.data import DataOptions, read_problems
+from bench.options.arguments import (
+    Data,
+    DataFormat,
+    checked_count,
+    data_source,
+    given_step_size,
+    require_one_step_size,
+)
 from bench.options.values import MAX_SEEDS, MAX_STEPS
+from bench.output.status import Status
 from bench.perfmodel.cluster import named_network
 from bench.predictions import tables
-from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems import Problem
 from mpiddl.problems.attributes import NEEDED_TO_TRAIN, require_attributes
 from mpiddl.stragglers import parse as parse_stragglers
 from mpiddl.system.validation import (
     MAX_SIMULATED_RANKS,
-    require_at_most,
     require_integer,
     require_number,
 )
@@ -49,22 +51,9 @@ from mpiddl_extras.rules.runs.setting import (
     default_workers,
     usual_step_size,
 )
-from mpiddl_extras.rules.runs.status import Status
 from mpiddl_extras.rules.runs.sweep_check import require_used_sweep
 from mpiddl_extras.rules.runs.training import train
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
-
-Data = str | PathLike[str] | tuple[Array, Array]
-
-
-class _Data(NamedTuple):
-    """How to read a file or arrays."""
-
-    loss: str | None
-    label: str | None
-    missing: str | None
-    ignored: Sequence[str]
-    features: str | None
 
 
 def analyse_rule(
@@ -159,10 +148,10 @@ def analyse_rule(
     ConfigurationError
         If an argument is invalid, the rule raises, or its workers reach different collectives.
     """
-    step_size = _step_size(step_size, lr)
-    steps = _count("steps", steps, STEPS, MAX_STEPS)
+    step_size = given_step_size(step_size, lr)
+    steps = checked_count("steps", steps, STEPS, MAX_STEPS)
 
-    data = _Data(loss, label, missing, ignore_column, features)
+    data = DataFormat(loss, label, missing, ignore_column, features)
     instance = _problems(problem, data, sharding, batch, ridge, penalty, seed)(workers)
     name = rule if isinstance(rule, str) else name_of(rule)
     notes: tuple[str, ...] = ()
@@ -276,13 +265,13 @@ def compare_rules(
     named = rules.items() if isinstance(rules, Mapping) else [(None, rule) for rule in rules]
     sweep = _sweep(sweep or {})
 
-    steps = _count("steps", steps, STEPS, MAX_STEPS)
+    steps = checked_count("steps", steps, STEPS, MAX_STEPS)
     if runs is not None:
-        runs = _count("runs", runs, 0, MAX_SEEDS, MIN_RUNS)
+        runs = checked_count("runs", runs, 0, MAX_SEEDS, MIN_RUNS)
     if target is not None:
         target = require_number("target", target, strict=True)
 
-    data = _Data(loss, label, missing, ignore_column, features)
+    data = DataFormat(loss, label, missing, ignore_column, features)
     problem_for = _problems(problem, data, sharding, batch, ridge, penalty, seed)
 
     def resolved(name: str) -> NamedRule:
@@ -372,12 +361,11 @@ def compare_curves(
         If an argument is invalid.
     """
     spec = parse_spec(str(variant))
-    step_size = _step_size(step_size, lr)
-    if step_size and spec.has_optimizer:
-        raise ConfigurationError(f"{spec.text} has a step size of its own: leave out step_size")
+    step_size = given_step_size(step_size, lr)
+    require_one_step_size(spec, step_size)
 
-    workers = _count("workers", workers, default_workers(sharding), MAX_SIMULATED_RANKS)
-    source = _source(problem, _Data(loss, label, missing, ignore_column, features))
+    workers = checked_count("workers", workers, default_workers(sharding), MAX_SIMULATED_RANKS)
+    source = data_source(problem, DataFormat(loss, label, missing, ignore_column, features))
     table = tables.ProblemTable(
         source=source,
         options=chosen_options(source, workers, sharding, None),
@@ -391,7 +379,7 @@ def compare_curves(
     # The variant's density, its steps and its servers depend on the problem and the network.
     seconds = table.compute_times.model.mean
     (spec,) = resolve_auto_density((spec,), table.problem(), seconds, table.network)
-    steps = _count("steps", steps, tables.default_steps(table.is_linear, False), MAX_STEPS)
+    steps = checked_count("steps", steps, tables.default_steps(table.is_linear, False), MAX_STEPS)
     ranks = workers + spec.parsed.architecture.servers
     table = replace(table, ranks=ranks, steps=round_up(steps, [spec]))
 
@@ -401,7 +389,7 @@ def compare_curves(
 
 def _problems(
     problem: Data | Problem,
-    data: _Data,
+    data: DataFormat,
     sharding: str | Shards | None,
     batch: int | str | None,
     ridge: float | None,
@@ -433,15 +421,15 @@ def _problems(
         if batch != FULL_BATCH:
             raise ConfigurationError(f'batch = {batch!r}: must be a number of rows, or "full"')
     elif batch is not None:
-        batch = _count("batch", batch, 0, MAX_BATCH)
-    source = _source(problem, data, stacklevel=4)
+        batch = checked_count("batch", batch, 0, MAX_BATCH)
+    source = data_source(problem, data, stacklevel=4)
 
     def built(workers: int | None) -> Problem:
         if isinstance(workers, list | tuple | range):
             raise ConfigurationError(
                 'workers is one number: compare several by sweep={"workers": ..}'
             )
-        workers = _count("workers", workers, default_workers(sharding), MAX_SIMULATED_RANKS)
+        workers = checked_count("workers", workers, default_workers(sharding), MAX_SIMULATED_RANKS)
         options = chosen_options(source, workers, sharding, batch, ridge, penalty)
         return tables.build_problem(source, workers, 0 if seed is None else seed, **options)
 
@@ -455,53 +443,3 @@ def _sweep(sweep: Mapping[str, Collection[object]]) -> Mapping[str, Collection[o
     if isinstance(sweep, Mapping) and all(map(is_list, sweep.values())):
         return sweep
     raise ConfigurationError(f'expected a sweep as in {{"period": [1, 4, 16]}}; got {sweep!r}')
-
-
-def _count(name: str, value: int | None, default: int, limit: int, least: int = 1) -> int:
-    count = default if value is None else require_integer(name, value, least)
-    require_at_most(count, limit, name)
-    return count
-
-
-def _step_size(step_size: float | None, lr: float | None) -> float | None:
-    given = [value for value in (step_size, lr) if value is not None]
-    if len(given) > 1:
-        raise ConfigurationError("step_size and lr are the same option: pass only one")
-    return require_number("step_size", given[0], strict=True) if given else None
-
-
-def _source(problem: object, data: _Data, stacklevel: int = 3) -> str | Dataset:
-    """Return a registered name, or the data; what the reader assumed becomes a warning."""
-    loss, label, missing, ignored, features = data
-    describes_table = any((label, missing, ignored))
-
-    source: str | Dataset
-    if isinstance(problem, tuple | list) and len(problem) == 2:
-        source = from_arrays(problem[0], problem[1], loss, features)
-        has_unused_options = describes_table
-    elif isinstance(problem, str | PathLike):
-        options = DataOptions(
-            problems=(fspath(problem),),
-            label=None if label is None else str(label),
-            loss=loss,
-            missing=missing,
-            ignored_columns=[ignored] if isinstance(ignored, str) else [*map(str, ignored)],
-            features=features,
-        )
-        (source,) = read_problems(options)
-        describes_data = describes_table or loss is not None or features is not None
-        has_unused_options = isinstance(source, str) and describes_data
-    else:
-        raise ConfigurationError(
-            f"problem cannot be a {type(problem).__name__}: pass a name, a file, or the arrays "
-            "(features, labels)"
-        )
-
-    if has_unused_options:
-        raise ConfigurationError(
-            "label, missing and ignore_column describe a data file, and loss and features a file "
-            "or arrays: leave them out"
-        )
-    for notice in getattr(source, "notices", ()):
-        warn(notice, stacklevel=stacklevel)
-    return source

@@ -19,7 +19,7 @@
 | `prove`, `proof_replay`        | `prove_rule`; the test that a rule runs as it was traced      |
 | `any_graph`                    | the matrix that stands for an interval of eigenvalues         |
 | `proving`                      | the step sizes that are proved for the data's constants       |
-| `budget`, `status`             | the time that an analysis may take; what a call is working on |
+| `budget`                       | the time that an analysis may take                            |
 
 The shipped rules and what runs them are in `mpiddl.rules`. The commands are in
 `mpiddl_extras.rules.commands.rule` and `mpiddl_extras.rules.commands.prove`.

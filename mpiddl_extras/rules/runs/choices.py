@@ -1,9 +1,10 @@
 """The values and defaults of the settings that `bench rule` and the Python functions share."""
 
+from bench.options.values import FULL_BATCH as FULL_BATCH
+from bench.options.values import MAX_BATCH as MAX_BATCH
+
 GRAPH = "ring,gamma=0.5"
 COMPRESSOR = "topk:0.25"
-MAX_BATCH = 4_096  # rows of a rule's gradient; hundreds of runs hold theirs at once
-FULL_BATCH = "full"  # every gradient takes the worker's whole shard
 MIN_RUNS = 4  # of a comparison; fewer say nothing about the noise
 METRICS = ("gap", "gradient", "distance", "accuracy")  # of a comparison
 COST_UNITS = ("steps", "rounds", "upload", "bytes")

@@ -11,6 +11,8 @@ import numpy as np
 
 from bench.harness.variants import STEP_SIZE_GRIDS
 from bench.inputs.dataset import Dataset
+from bench.options.arguments import PENALTY_WEIGHTS
+from bench.options.arguments import Shards as Shards
 from bench.options.values import MAX_SEEDS, MAX_STEPS
 from bench.predictions import tables
 from bench.predictions.adapters import objective_of
@@ -46,8 +48,6 @@ CACHED_BATCHES = 1024  # of all workers, of which one may be a round ahead of th
 KEPT_ENTRIES = 1 << 22  # in a linear model's batches, which take longer to draw than to use
 MAX_QUADRATIC_SIZE = 1000  # parameters; its task holds a square matrix
 RUNS_PER_SEED = 2 * MAX_SEEDS  # those of the search, and those that are reported
-PENALTY_WEIGHTS = {"ridge": 0.01, "nonconvex": 0.1, "none": 0.0}  # by default; EF21's paper has 0.1
-Shards = Sequence[Sequence[int]]  # the row numbers of each worker
 
 
 @dataclass(frozen=True)

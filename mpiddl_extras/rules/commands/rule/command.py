@@ -1,6 +1,5 @@
 """The sequence of `bench rule`. Rank 0 reads the file, and every rank executes its text."""
 
-import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -15,13 +14,14 @@ from bench.harness.header import print_header
 from bench.harness.root import communicator, exclusive_folder, from_root, require_folder
 from bench.harness.sources import shared_sources
 from bench.inputs import plugins
+from bench.options.arguments import read_sharding
 from bench.options.data import read_problems
 from bench.output.console import Progress
 from bench.output.ownership import Signature, json_keys, page_title
+from bench.output.status import Status
 from bench.predictions.tables import build_problem, default_specs
 from bench.run.command import with_folder
 from mpiddl.errors import ConfigurationError
-from mpiddl.system.inputs.errors import file_error
 from mpiddl.system.lazy import variables_of
 from mpiddl_extras.rules.commands.rule.options import RuleOptions
 from mpiddl_extras.rules.runs import comparison
@@ -49,18 +49,15 @@ from mpiddl_extras.rules.runs.named import (
 from mpiddl_extras.rules.runs.setting import (
     STEPS,
     Setting,
-    Shards,
     chosen_options,
     default_workers,
     usual_step_size,
 )
-from mpiddl_extras.rules.runs.status import Status
 from mpiddl_extras.rules.runs.sweep_check import require_used_sweep
 from mpiddl_extras.rules.runs.training import Training, train
 from mpiddl_extras.rules.runtime.execution import UserRule
 from mpiddl_extras.rules.runtime.state import StateUsage
 lazy from mpiddl.problems import Problem
-lazy from mpiddl.system.inputs import tables
 lazy from mpiddl_extras.rules.commands.rule.incomplete import (
     collect,
     save_analyses,
@@ -78,7 +75,6 @@ if TYPE_CHECKING:
 MAX_COMPARED_WORKERS = 16  # with more, "which one when" takes too long
 UNTIMED_RULE = "stale_sgd"  # "which one when" leaves it out, since a stale read saves no time
 RULES_PER_CORE = 8  # analysed at a time: enough to balance the load, few enough for the memory
-MAX_SHARDS_BYTES = 1 << 26
 PROGRESS_TAG = 1  # uncounted collectives use tag 0
 PROGRESS_INTERVAL = 0.1  # seconds between polls, which leaves the cores to the analyses
 ANALYSIS_FILES = dict.fromkeys(
@@ -281,7 +277,7 @@ def _load(comm: MPICommunicator, options: RuleOptions) -> _Job:
     (source,) = shared_sources(comm, partial(read_problems, options, variants=variants))
     if options.features and isinstance(source, str):
         raise ConfigurationError("--features describes a data file: add --problem FILE")
-    sharding = from_root(comm, partial(_read_sharding, options.sharding))
+    sharding = from_root(comm, partial(read_sharding, options.sharding))
     workers = options.simulated_workers or comm.size
     if _compares(options) and comm.size == 1 and not options.simulated_workers:
         workers = default_workers(sharding)
@@ -402,20 +398,6 @@ def _candidates(
     if options.simulated_workers and rows[0].workers:
         raise ConfigurationError("the sweep sets the number of workers: leave out --workers")
     return rows
-
-
-def _read_sharding(text: str | None) -> str | Shards | None:
-    """Return the name of a sharding, or the shards in a JSON file."""
-    if text is None or not text.lower().endswith(".json"):
-        return text
-    remedy = "Write a list of row numbers for each worker, as in [[0, 1], [2, 3]]"
-    try:
-        shards = json.loads(tables.read_text(Path(text), MAX_SHARDS_BYTES))
-    except (ValueError, RecursionError) as error:
-        raise file_error(text, None, f"this is not JSON: {error}", remedy) from None
-    if not isinstance(shards, list):
-        raise file_error(text, None, "this is not a list", remedy)
-    return shards
 
 
 def _rules_at_once(comm: MPICommunicator) -> int:
