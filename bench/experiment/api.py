@@ -33,6 +33,7 @@ from bench.predictions import tables
 from bench.predictions.adapters import linear_kind, linear_model
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
+from mpiddl.problems.logistic import Logistic
 from mpiddl.problems.penalty import NonconvexPenalty
 from mpiddl.system.validation import MAX_SIMULATED_RANKS, require_at_most, require_number
 from mpiddl.variant import Variant
@@ -73,9 +74,7 @@ class CurveCheck:
         if not (fit := self._drawn[-1].fit):
             return {}
         low, high = fit.band.limits
-        logged = fit.band.typical(fit.windows.means(fit.log))
-        step = fit.windows.means(fit.windows.steps)
-        return {"step": step, "logged": logged, "low": low, "high": high}
+        return {"step": fit.steps, "logged": fit.logged, "low": low, "high": high}
 
     @property
     def reading(self) -> str:
@@ -362,9 +361,9 @@ def _loss_of(
 
 
 def _built_in(name: str) -> tuple[Dataset, str, float]:
-    """Return the rows of a registered problem as it scales them, its penalty and that's weight."""
+    """Return the rows of a registered problem as it scales them, its penalty and the weight."""
     problem: Any = tables.build_problem(name, 1, 0)
-    kind = linear_kind(problem)
+    kind = "logistic" if type(problem) is Logistic else linear_kind(problem)
     if kind is None:
         raise ConfigurationError(
             f"{name} is no linear model on data, so its curve is not predicted: choose a data "

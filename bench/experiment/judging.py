@@ -12,12 +12,12 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
-from typing import Any, NamedTuple
 
 import numpy as np
 
-from bench.experiment.band import SIGMAS, Band, Reading, Windows, band_of, rounding_of
+from bench.experiment.band import Reading, Windows, band_of, rounding_of
 from bench.experiment.description import CHOICES, SHARDINGS, Experiment
+from bench.experiment.fit import Changes, Fit
 from bench.experiment.runs import GROUPS, Losses, Progress, reference_runs
 from bench.options.values import FULL_BATCH
 from mpiddl.arrays import Array
@@ -27,9 +27,14 @@ HOLDS, FAILS, UNDECIDED = "HOLDS", "FAILS", "UNDECIDED"
 MIN_ROWS = 5
 FEW_GROUPS = 10  # for a first look at another experiment
 NEAR = 1.5  # the distance at that first look up to which all groups are run
+MAX_CHANGES = 3  # of omitted options at once
+CLOSER = 0.75  # a change is kept if it leaves less than this share of the distance
 DIVERGED = 100  # times the initial loss
 START_TOLERANCE = 0.1  # a share of the initial loss
-ROUGHNESS_TOLERANCE = np.log(1.25)
+# The share of an experiment's own logs that count as not typical of it. A wrong hint misleads,
+# whereas a missed option turns a correct script's UNDECIDED into FAILS.
+HINT_LEVEL = 0.02
+OPTION_LEVEL = 1e-4
 USUAL_VALUES = frozendict(  # that are tried for an omitted option
     features=CHOICES["features"],
     targets=CHOICES["targets"],
@@ -44,44 +49,7 @@ USUAL_VALUES = frozendict(  # that are tried for an omitted option
     averaged=(True,),
 )
 
-type Changes = frozendict[str, Any]
 UNCHANGED: Changes = frozendict()
-
-
-class Fit(NamedTuple):
-    """A log beside the reference runs of an experiment, in the reading that suits it best.
-
-    `reference` (groups, runs, rows) and `log` (runs, rows) hold the rows of the `windows`.
-    """
-
-    changes: Changes
-    windows: Windows
-    reading: Reading
-    reference: Array
-    log: Array
-    band: Band
-
-    @property
-    def distances(self) -> Array:
-        """The log's distance from the centre in each window; the band's edge is at 1."""
-        return self.band.distances(self.windows.means(self.log))
-
-    @property
-    def distance(self) -> float:
-        """The largest of the `distances`."""
-        return float(self.distances.max())
-
-    @property
-    def is_as_rough(self) -> bool:
-        """Whether the log's later rows jump about as much as those of the reference."""
-
-        def roughness(rows: Array) -> Array:
-            later = rows[..., rows.shape[-1] // 3 :]
-            return np.log(np.abs(np.diff(later)).mean(axis=-1) + rounding_of(self.log) + 1e-12)
-
-        expected = roughness(self.reference)
-        difference = abs(roughness(self.log).mean() - expected.mean())
-        return bool(difference <= SIGMAS * expected.std() + ROUGHNESS_TOLERANCE)
 
 
 @dataclass(frozen=True)
@@ -131,9 +99,7 @@ class Judge:
 
         notes = [f"{factor} the step size would fit too" for factor in hidden]
         if self.experiment.workers > 1 and self._hides(fit, frozendict(communicates=False)):
-            is_sorted = isinstance(self.experiment.sharding, str) and (
-                self.experiment.sharding == "sorted"
-            )
+            is_sorted = self.experiment.sharding == "sorted"
             remedy = "log rank 0's model" if is_sorted else "train on shards sorted by label"
             notes.append(f"workers that never communicate would fit too. To test that, {remedy}")
         return Finding(HOLDS, "the log lies in the predicted band", notes=(*notes,), fit=fit)
@@ -151,8 +117,8 @@ class Judge:
                 return Finding(UNDECIDED, reason, hint, fit=fit)
 
             window = np.argmax(fit.distances > 1)
-            is_above = fit.band.typical(fit.windows.means(fit.log)) > fit.band.limits[1]
-            step = fit.windows.means(fit.windows.steps)[window]
+            is_above = fit.logged > fit.band.limits[1]
+            step = fit.steps[window]
             side = "above" if is_above[window] else "below"
             reason = f"the log lies {side} the band, first near step {step:.0f}"
             other = self._other_step_size(log)
@@ -220,7 +186,7 @@ class Judge:
     # What would explain a miss.
 
     def _first_looks(self, log: Array, candidates: Iterable[Changes]) -> list[Fit]:
-        """Return the fits of the candidates that can be run, the closest first.
+        """Return the fits of the candidates that can be run, those with a narrow band first.
 
         A noisy experiment has a wide band that many logs fit, so the log must be as noisy.
         """
@@ -228,31 +194,38 @@ class Judge:
         for changes in candidates:
             with suppress(ConfigurationError):  # the value does not suit the data or the variant
                 fits.append(self._fit(log, changes, FEW_GROUPS))
-        return sorted((f for f in fits if f and f.is_as_rough), key=lambda fit: fit.distance)
+        possible = [fit for fit in fits if fit and fit.is_as_rough]
+        return sorted(possible, key=lambda fit: np.log(np.ptp(fit.band.limits, axis=0)).sum())
 
-    def _confirmed(self, log: Array, first_looks: Iterable[Fit]) -> Iterator[Fit]:
-        """Yield the fits that remain when all groups are run."""
+    def _confirmed(self, log: Array, first_looks: Iterable[Fit], level: float) -> Iterator[Fit]:
+        """Yield the fits that remain when all groups are run, and of which the log is typical."""
         for look in first_looks:
             if look.distance <= NEAR and (fit := self._fit(log, look.changes)):
-                if fit.distance <= 1:
+                if fit.distance <= 1 and fit.is_typical(level):
                     yield fit
 
     def _omitted_options(self, log: Array, fit: Fit) -> Fit | None:
         """Return a fit with other values of omitted options. They are changed one by one."""
-        while True:
+        names = [name for name in USUAL_VALUES if name in self.omitted]
+        start = self._runs(UNCHANGED, GROUPS)[1].total[..., 0].mean()
+        if self.steps[0] == 0 and np.allclose(log[:, 0], start, rtol=1e-3):
+            names = [name for name in names if name != "start"]  # the first row confirms it
+
+        for _ in range(MAX_CHANGES):
             candidates = [
                 fit.changes | {name: value}
-                for name, values in USUAL_VALUES.items()
-                if name in self.omitted and name not in fit.changes
-                for value in values
-                if value != self.experiment.option(name)
+                for name in names
+                for value in USUAL_VALUES[name]
+                if name not in fit.changes and value != self.experiment.option(name)
             ]
             looks = self._first_looks(log, candidates)
-            if found := next(self._confirmed(log, looks), None):
+            if found := next(self._confirmed(log, looks, OPTION_LEVEL), None):
                 return found
-            if not looks or not looks[0].distance < fit.distance / 2:
-                return None
-            fit = looks[0]
+            closest = min(looks, key=lambda look: look.distance, default=fit)
+            if not closest.distance < CLOSER * fit.distance:
+                break
+            fit = closest
+        return None
 
     def _other_start(self, log: Array) -> str:
         """Return why the log is of another problem, if its first row shows that."""
@@ -267,7 +240,7 @@ class Judge:
         return f"the log starts at {first:.4g}, but this experiment at {start:.4g}"
 
     def _other_step_size(self, log: Array) -> Fit | None:
-        """Return a fit by a usual slip in the step size, if it would HOLD with no doubt about it.
+        """Return a fit by a usual slip in the step size, if that would HOLD without a note on it.
 
         A free fit of the step size would also imitate many other bugs.
         """
@@ -277,9 +250,10 @@ class Judge:
         lr = self.algorithm.optimizer.lr
         sizes = [size for k in sorted(factors - {1}) for size in (lr / k, lr * k)]
         looks = self._first_looks(log, (frozendict(lr=size) for size in sizes))
-        return next(
-            (f for f in self._confirmed(log, looks) if not self._hidden_step_sizes(f)), None
-        )
+        for fit in self._confirmed(log, looks, HINT_LEVEL):
+            if not self._hidden_step_sizes(fit):
+                return fit
+        return None
 
     def _hint(self, lr: float) -> str:
         ratio = lr / self.algorithm.optimizer.lr

@@ -22,15 +22,14 @@ def draw(experiment: Experiment, steps: Array, log: Array, finding: Finding) -> 
     lines[0].set_label("your log")
 
     if fit:
-        centres = fit.windows.means(fit.windows.steps)
+        centres = fit.steps
         low, high = fit.band.limits
-        expected = fit.windows.means(fit.reference).mean(axis=(0, 1))
         label = f"expected: the mean of {fit.reference[..., 0].size} NumPy reference runs"
-        axes.plot(centres, expected - base, color="C0", label=label)
+        axes.plot(centres, fit.expected - base, color="C0", label=label)
         label = "band for one run" if len(log) == 1 else f"band for the mean of {len(log)} runs"
         axes.fill_between(centres, low - base, high - base, color="C0", alpha=0.2, label=label)
 
-        logged = fit.band.typical(fit.windows.means(fit.log)) - base
+        logged = fit.logged - base
         is_inside = fit.distances <= 1
         for chosen, style, where in (is_inside, "ko", "inside"), (~is_inside, "C3X", "outside"):
             if chosen.any():
@@ -38,9 +37,8 @@ def draw(experiment: Experiment, steps: Array, log: Array, finding: Finding) -> 
                 axes.plot(centres[chosen], logged[chosen], style, label=label)
 
     if (other := finding.other) and "lr" in other.changes:
-        expected = other.windows.means(other.reference).mean(axis=(0, 1))
         label = f"expected at the step size {other.changes['lr']:.3g}"
-        axes.plot(other.windows.means(other.windows.steps), expected - base, "C1--", label=label)
+        axes.plot(other.steps, other.expected - base, "C1--", label=label)
 
     axes.set(xlabel="step", ylabel="loss - f*" if base else "loss", xscale="log")
     axes.set_yscale("log" if np.nanmin(log, initial=1) > 0 else "linear")
