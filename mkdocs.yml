@@ -45,6 +45,7 @@ nav:
   - Compare and check:
       - bench.md
       - bench-checks.md
+      - predict.md
       - theory.md
       - extending.md
   - Train:

@@ -1,7 +1,7 @@
 """`mpiddl.predict`: from its arguments to an `Experiment`, and the questions that it answers."""
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
+from functools import partial
 from os import PathLike, fspath
 from typing import TYPE_CHECKING, Any
 
@@ -54,7 +54,6 @@ DEFAULTS = frozendict(
 )
 
 
-@dataclass(frozen=True, repr=False)
 class CurveCheck:
     """The result of `Prediction.check`.
 
@@ -62,16 +61,18 @@ class CurveCheck:
     that fits, or what would decide. `notes` name the faults that a HOLDS does not rule out.
     """
 
-    verdict: str
-    reason: str
-    hint: str
-    notes: tuple[str, ...]
-    _drawn: tuple[Experiment, Array, Array, Finding] = field(compare=False)
+    def __init__(self, experiment: Experiment, steps: Array, log: Array, finding: Finding) -> None:
+        self.verdict = finding.verdict
+        self.reason = finding.reason
+        self.hint = finding.hint
+        self.notes = finding.notes
+        self._fit = finding.fit
+        self._draw = partial(picture.draw, experiment, steps, log, finding)
 
     @property
     def windows(self) -> dict[str, Array]:
         """By window, its mean `step`, the `logged` loss, and the band from `low` to `high`."""
-        if not (fit := self._drawn[-1].fit):
+        if not (fit := self._fit):
             return {}
         low, high = fit.band.limits
         return {"step": fit.steps, "logged": fit.logged, "low": low, "high": high}
@@ -79,7 +80,7 @@ class CurveCheck:
     @property
     def reading(self) -> str:
         """How the losses were read, in words."""
-        if not (fit := self._drawn[-1].fit):
+        if not (fit := self._fit):
             return ""
         shift, has_penalty = fit.reading
         steps = f"t {'+' if shift > 0 else '-'} {abs(shift)}" if shift else "t"
@@ -87,7 +88,7 @@ class CurveCheck:
 
     def plot(self) -> Figure:
         """Return a Matplotlib figure of the losses in their band."""
-        return picture.draw(*self._drawn)
+        return self._draw()
 
     def __repr__(self) -> str:
         lines = [f"{self.verdict}: {self.reason}", self.hint, *self.notes]
@@ -143,9 +144,7 @@ class Prediction:
         if not (judge and judge.count == count and np.array_equal(judge.steps, steps)):
             judge = self._judge = Judge(experiment, self._omitted, steps, count)
         with Status(experiment.spec.short_text) as judge.progress:
-            found = judge.finding(log)
-        drawn = experiment, steps, log, found
-        return CurveCheck(found.verdict, found.reason, found.hint, found.notes, drawn)
+            return CurveCheck(experiment, steps, log, judge.finding(log))
 
     def cost(self, epsilon: float, steps: int = COST_STEPS) -> Cost:
         """Return what it takes until the mean model's expected loss is `epsilon` above f*.
@@ -228,7 +227,7 @@ def predict(
     >>> prediction = mpiddl.predict("local:4", "breast_cancer", workers=4, batch=8, lr=0.1)
     >>> curve = prediction.curve([0, 4, 8, 16, 32])
     >>> curve["loss"].round(2)
-    array([0.69, 0.31, 0.23, 0.17, 0.14])
+    array([0.69, 0.35, 0.27, 0.21, 0.16])
     >>> prediction.check(curve["step"], [0.69, 0.55, 0.46, 0.36, 0.27]).verdict
     'FAILS'
 

@@ -9,6 +9,7 @@ from bench.experiment.band import SIGMAS, Band, Reading, Windows, rounding_of
 from mpiddl.arrays import Array
 
 ROUGHNESS_TOLERANCE = np.log(1.25)
+ATYPICAL = 0.02  # the share of an experiment's own runs that do not count as typical of it
 LEAST_DEVIATION = 0.01  # of a logarithm, for experiments that are hardly random
 
 type Changes = frozendict[str, Any]  # of options, from the described experiment
@@ -53,14 +54,20 @@ class Fit(NamedTuple):
         return float(self.distances.max())
 
     @property
+    def error(self) -> float:
+        """The mean difference between the logged and the expected loss, whatever the band."""
+        return float(np.abs(self.windows.means(self.log).mean(axis=0) - self.expected).mean())
+
+    @property
     def is_as_rough(self) -> bool:
         """Whether the log jumps about as much as the reference does."""
         expected = self._roughness(self.reference)
         difference = abs(self._roughness(self.log).mean() - expected.mean())
         return bool(difference <= SIGMAS * expected.std() + ROUGHNESS_TOLERANCE)
 
-    def is_typical(self, level: float) -> bool:
-        """Test at `level` whether a log in the band has the reference's shape and roughness.
+    @property
+    def is_typical(self) -> bool:
+        """Whether a log in the band also has the shape and the roughness of the reference runs.
 
         The band takes each window alone. The Mahalanobis distance takes them together, so it tells
         a curve that stays high from one that is high because it jumps about.
@@ -75,7 +82,7 @@ class Fit(NamedTuple):
         covariance = np.cov(expected.T) + LEAST_DEVIATION**2 * np.eye(count)
         deviations = traits(self.log) - expected.mean(axis=0)
         squares = np.vecdot(deviations, np.linalg.solve(covariance, deviations.T).T)
-        return bool(np.median(squares) <= chdtri(count, level))
+        return bool(np.median(squares) <= chdtri(count, ATYPICAL))
 
     def _roughness(self, rows: Array) -> Array:
         """Return the logarithm of each run's mean jump between its later rows."""

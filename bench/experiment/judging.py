@@ -28,13 +28,9 @@ MIN_ROWS = 5
 FEW_GROUPS = 10  # for a first look at another experiment
 NEAR = 1.5  # the distance at that first look up to which all groups are run
 MAX_CHANGES = 3  # of omitted options at once
-CLOSER = 0.75  # a change is kept if it leaves less than this share of the distance
+CLOSER = 0.75  # a change is kept if it leaves less than this share of the error
 DIVERGED = 100  # times the initial loss
 START_TOLERANCE = 0.1  # a share of the initial loss
-# The share of an experiment's own logs that count as not typical of it. A wrong hint misleads,
-# whereas a missed option turns a correct script's UNDECIDED into FAILS.
-HINT_LEVEL = 0.02
-OPTION_LEVEL = 1e-4
 USUAL_VALUES = frozendict(  # that are tried for an omitted option
     features=CHOICES["features"],
     targets=CHOICES["targets"],
@@ -197,11 +193,11 @@ class Judge:
         possible = [fit for fit in fits if fit and fit.is_as_rough]
         return sorted(possible, key=lambda fit: np.log(np.ptp(fit.band.limits, axis=0)).sum())
 
-    def _confirmed(self, log: Array, first_looks: Iterable[Fit], level: float) -> Iterator[Fit]:
-        """Yield the fits that remain when all groups are run, and of which the log is typical."""
+    def _confirmed(self, log: Array, first_looks: Iterable[Fit]) -> Iterator[Fit]:
+        """Yield the fits that remain when all groups are run."""
         for look in first_looks:
             if look.distance <= NEAR and (fit := self._fit(log, look.changes)):
-                if fit.distance <= 1 and fit.is_typical(level):
+                if fit.distance <= 1:
                     yield fit
 
     def _omitted_options(self, log: Array, fit: Fit) -> Fit | None:
@@ -219,10 +215,10 @@ class Judge:
                 if name not in fit.changes and value != self.experiment.option(name)
             ]
             looks = self._first_looks(log, candidates)
-            if found := next(self._confirmed(log, looks, OPTION_LEVEL), None):
+            if found := next(self._confirmed(log, looks), None):
                 return found
-            closest = min(looks, key=lambda look: look.distance, default=fit)
-            if not closest.distance < CLOSER * fit.distance:
+            closest = min(looks, key=lambda look: look.error, default=fit)
+            if not closest.error < CLOSER * fit.error:
                 break
             fit = closest
         return None
@@ -240,7 +236,7 @@ class Judge:
         return f"the log starts at {first:.4g}, but this experiment at {start:.4g}"
 
     def _other_step_size(self, log: Array) -> Fit | None:
-        """Return a fit by a usual slip in the step size, if that would HOLD without a note on it.
+        """Return a fit by a usual slip in the step size, if the log is typical of it and would HOLD.
 
         A free fit of the step size would also imitate many other bugs.
         """
@@ -250,8 +246,8 @@ class Judge:
         lr = self.algorithm.optimizer.lr
         sizes = [size for k in sorted(factors - {1}) for size in (lr / k, lr * k)]
         looks = self._first_looks(log, (frozendict(lr=size) for size in sizes))
-        for fit in self._confirmed(log, looks, HINT_LEVEL):
-            if not self._hidden_step_sizes(fit):
+        for fit in self._confirmed(log, looks):
+            if fit.is_typical and not self._hidden_step_sizes(fit):
                 return fit
         return None
 

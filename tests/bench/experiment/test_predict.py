@@ -108,12 +108,8 @@ def test_targets_can_stay_unscaled(targets, start):
 
 
 @pytest.mark.parametrize("name", NAMED_VARIANTS)
-def test_every_named_variant_is_predicted_or_refused(name):
-    lr = None if "free" not in NAMED_VARIANTS[name] and parse_spec(name).has_optimizer else 0.1
-    try:
-        prediction = predict(name, lr=lr)
-    except mpiddl.ConfigurationError as error:
-        pytest.xfail(str(error))
+def test_every_named_variant_is_predicted(name):
+    prediction = predict(name, lr=None if parse_spec(name).has_optimizer else 0.1)
     curve = prediction.curve([0, 16])
     assert curve["low"][1] < curve["loss"][1] < curve["loss"][0]
 
@@ -153,6 +149,7 @@ def test_another_bug_fails_without_a_hint():
         ({"bias": "none"}, "--bias none"),
         ({"logged": "batches"}, "--logged batches"),
         ({"bias": "none", "features": "raw", "ridge": 0.1}, "--ridge 0.1"),
+        ({"bias": "none", "features": "raw"}, "--bias none"),
     ],
 )
 def test_an_omitted_option_that_explains_a_miss_is_named(changes, named):
@@ -265,6 +262,7 @@ def test_the_cost_is_that_of_tuned_runs():
         ({"start": math.inf}, "start"),
         ({"sharding": "random"}, "sharding"),
         ({"sharding": [[0], [1], [2], [3]]}, "miss"),
+        ({"variant": "ssp:1 / allreduce / ef+topk:free"}, "density"),
         ({"variant": "bsp / gossip:ring", "weighting": "average"}, "average"),
     ],
 )

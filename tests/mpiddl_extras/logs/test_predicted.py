@@ -89,6 +89,7 @@ def test_rounds_need_their_length(theory):
 
 @pytest.mark.skipif(mpirun() is None, reason="no mpirun")
 def test_a_file_of_the_trainer_is_judged(theory, tmp_path):
+    Path("run.csv").unlink()
     job = launch(2, ["-c", f"import os; os.chdir({str(tmp_path)!r})\n{TRAINER}"], limit=600)
     assert job.code == 0, job.all
     line = f"{CHECK} --workers 2 --batch 16 --sharding strided --no-plot --lr"
