@@ -235,6 +235,15 @@ def predict(
     losses in windows of steps. If they miss the band but fit another value of an option that you
     left out, the verdict is UNDECIDED. So give every option that you know.
 
+    The result has `f_star`, the least loss, and prints all that was assumed. Its methods are:
+
+    - `curve(steps, runs=1)`: the arrays step, loss, low and high. The band is that of each single
+      step, for the mean of so many runs.
+    - `check(steps, losses, steps_per_count=1)`: judges one run (steps,) or several (runs, steps).
+      Its result has `verdict`, `reason`, `hint`, `notes`, `windows` and `plot()`.
+    - `cost(epsilon, steps=2048)`: the best `lr`, and at it the `steps` to that gap, their 95 %
+      `interval` and the `bytes`. Its `ratio_to(other)` is a ratio and the ends of its interval.
+
     Parameters
     ----------
     variant : str or Variant

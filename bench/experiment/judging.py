@@ -27,7 +27,7 @@ HOLDS, FAILS, UNDECIDED = "HOLDS", "FAILS", "UNDECIDED"
 MIN_ROWS = 5
 FEW_GROUPS = 10  # for a first look at another experiment
 NEAR = 1.5  # the distance at that first look up to which all groups are run
-MAX_CHANGES = 3  # of omitted options at once
+SEARCH_ROUNDS = 3  # each of which changes another omitted option
 CLOSER = 0.75  # a change is kept if it leaves less than this share of the error
 DIVERGED = 100  # times the initial loss
 START_TOLERANCE = 0.1  # a share of the initial loss
@@ -207,16 +207,22 @@ class Judge:
         if self.steps[0] == 0 and np.allclose(log[:, 0], start, rtol=1e-3):
             names = [name for name in names if name != "start"]  # the first row confirms it
 
-        for _ in range(MAX_CHANGES):
+        for _ in range(SEARCH_ROUNDS):
             candidates = [
                 fit.changes | {name: value}
                 for name in names
                 for value in USUAL_VALUES[name]
                 if name not in fit.changes and value != self.experiment.option(name)
             ]
+            if not fit.changes and "features" in names:  # it changes what the others do
+                raw = frozendict(features="raw")
+                candidates += [raw | one for one in candidates if one.keys() <= {"bias", "ridge"}]
+
+            # Among the many combinations, some fit by chance, so the log must be typical of one.
             looks = self._first_looks(log, candidates)
-            if found := next(self._confirmed(log, looks), None):
-                return found
+            for found in self._confirmed(log, looks):
+                if len(found.changes) == 1 or found.is_typical:
+                    return found
             closest = min(looks, key=lambda look: look.error, default=fit)
             if not closest.error < CLOSER * fit.error:
                 break
@@ -236,7 +242,7 @@ class Judge:
         return f"the log starts at {first:.4g}, but this experiment at {start:.4g}"
 
     def _other_step_size(self, log: Array) -> Fit | None:
-        """Return a fit by a usual slip in the step size, if the log is typical of it and would HOLD.
+        """Return a usual slip in the step size, if the log is typical of it and would HOLD.
 
         A free fit of the step size would also imitate many other bugs.
         """
