@@ -20,6 +20,7 @@ import sympy as sp
 from sympy.printing.str import StrPrinter
 
 from theory.common.algebra import at_reference, factor_positive
+from theory.common.exact import exact
 from theory.common.fractions import RationalFunction, variables
 
 _STACK_MARK = ContextVar("stack mark", default="")
@@ -150,7 +151,13 @@ class Vector(_Combination[Base]):
         return Vector({b: self.terms.get(b, 0) + other.terms.get(b, 0) for b in bases})
 
     def __rmul__(self, factor: sp.Expr | int) -> Vector:
+        factor = exact(factor)
         return Vector({b: factor * c for b, c in self.terms.items()})
+
+    __mul__ = __rmul__
+
+    def __truediv__(self, divisor: sp.Expr | int) -> Vector:
+        return self.__rmul__(1 / exact(divisor))
 
     def __neg__(self) -> Vector:
         return -1 * self
@@ -168,7 +175,7 @@ class Form(_Combination[Atom]):
     @classmethod
     def of(cls, atom: Atom, coefficient: sp.Expr | int = 1) -> Form:
         """Return `coefficient` times `atom`."""
-        return cls({atom: sp.sympify(coefficient)})
+        return cls({atom: exact(coefficient)})
 
     @classmethod
     def total(cls, forms: Iterable[Form]) -> Form:
@@ -196,6 +203,7 @@ class Form(_Combination[Atom]):
         return Form.total((self, -other))
 
     def __rmul__(self, factor: sp.Expr | int) -> Form:
+        factor = exact(factor)
         return Form({a: factor * c for a, c in self.terms.items()} if factor != 0 else {})
 
     def without(self, *atoms: Atom) -> Form:
