@@ -11,5 +11,6 @@ band, fit     the windows of a log and the band in each; how well a log fits
 judging       the verdict, and what would explain a miss
 picture       a log in its band
 cost          the steps and bytes to a target, at the best step size
-api           `predict` and its result
+prediction    the result of `predict`, whose methods use the above
+api           `predict` itself
 """

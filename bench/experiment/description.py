@@ -6,9 +6,10 @@ from typing import Any
 
 import numpy as np
 
-from bench.experiment.loss import Loss
+from bench.experiment.loss import BuiltInData, Loss
 from bench.harness.variants import VariantSpec
 from bench.options.arguments import Shards
+from bench.options.values import FULL_BATCH
 from bench.predictions.tables import TRIAL_STEP_SIZE
 from bench.predictions.translate import algorithm_of, missing_reference
 from mpiddl.arrays import Array
@@ -76,6 +77,27 @@ class Experiment:
         of_loss = {name: changes[name] for name in changes.keys() & LOSS_OPTIONS}
         others = {name: changes[name] for name in changes.keys() - LOSS_OPTIONS}
         return replace(self, loss=replace(self.loss, **of_loss) if of_loss else self.loss, **others)
+
+    @property
+    def effects(self) -> dict[str, bool]:
+        """The options in the order in which they are shown, and whether each has an effect."""
+        data = self.loss.data
+        is_own = not isinstance(data, BuiltInData)
+        sizes = [*map(len, self.shards(0).rows)]
+        return {
+            "features": is_own,
+            "targets": is_own and data.loss == "least_squares",
+            "bias": True,
+            "penalty": self.loss.penalty != "ridge",
+            "ridge": self.loss.penalty != "none",
+            "batch": True,
+            "sampling": self.batch != FULL_BATCH,
+            "sharding": self.workers > 1,
+            "weighting": max(sizes) - min(sizes) > 1,
+            "start": True,
+            "logged": True,
+            "averaged": True,
+        }
 
     @property
     def logs_batches(self) -> bool:

@@ -18,6 +18,10 @@ from mpiddl.problems.datasets import label_signs, scaled
 from theory.curves.objective import LinearModel
 
 
+class BuiltInData(Dataset):
+    """The rows of a registered problem, whose scaling is no option."""
+
+
 @dataclass(frozen=True)
 class Loss:
     """The loss on all rows of `data`. The other fields are the options of `predict`."""

@@ -14,8 +14,9 @@ from mpiddl.errors import ConfigurationError
 from mpiddl_extras.logs.constants import number
 from mpiddl_extras.logs.verdict import Finding, Verdict
 from theory.common.errors import InputError
-lazy from bench.experiment.api import COST_STEPS, METHOD, CurveCheck, Prediction, predict
+lazy from bench.experiment.api import predict
 lazy from bench.experiment.cost import Cost
+lazy from bench.experiment.prediction import COST_STEPS, METHOD, CurveCheck, Prediction
 lazy from bench.output.numbers import size
 lazy from mpiddl_extras.logs.reading.reader import Log
 
