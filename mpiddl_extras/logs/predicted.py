@@ -2,7 +2,7 @@
 
 import math
 import warnings
-from argparse import ArgumentParser, Namespace
+from argparse import ArgumentParser, BooleanOptionalAction, Namespace
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import reduce
@@ -57,8 +57,7 @@ OF_LOG: dict[str, dict[str, Any]] = {
     "lr": {"type": number, "help": "the step size, unless the variant has one"},
     "logged": {"help": "whose loss: mean, rank0, shards, batches or rank0_batch"},
     "averaged": {
-        "action": "store_const",
-        "const": True,
+        "action": BooleanOptionalAction,
         "help": "each row is the mean over the steps since the one before",
     },
 }
