@@ -32,7 +32,7 @@ from mpiddl.problems.penalty import NonconvexPenalty
 from mpiddl.system.validation import MAX_SIMULATED_RANKS, require_at_most, require_number
 from mpiddl.variant import Variant
 
-DEFAULTS = frozendict(
+DEFAULTS: frozendict[str, Any] = frozendict(
     batch=tables.BATCH,
     sharding="iid",
     sampling="replacement",
@@ -159,7 +159,7 @@ def predict(
 
     source = data_source(problem, DataFormat(loss, label, missing, ignore_column, features))
     of_loss = {"features": features, "targets": targets, "bias": bias, "ridge": ridge}
-    of_training = {
+    of_training: dict[str, Any] = {
         "batch": batch,
         "sampling": sampling,
         "sharding": sharding,

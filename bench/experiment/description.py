@@ -18,6 +18,7 @@ from mpiddl.problems import sharding
 from mpiddl.problems.datasets import SCALINGS
 from mpiddl.problems.least_squares import LeastSquares
 from mpiddl.problems.penalty import PENALTIES
+from mpiddl.problems.sharding import Shards as Split
 from mpiddl.registry import unknown_message
 from mpiddl.stragglers import parse as parse_stragglers
 from mpiddl.synchronization import rounds_in
@@ -62,9 +63,10 @@ class Experiment:
         for name, choices in CHOICES.items():
             if (value := self.option(name)) not in choices:
                 raise ConfigurationError(unknown_message(name, str(value), choices))
-        if np.ndim(self.start) and np.shape(self.start) != (size := self.loss.model.d,):
+        shape: tuple[int, ...] = np.shape(self.start)
+        if shape and [*shape] != [size := self.loss.model.d]:
             raise ConfigurationError(
-                f"start has the shape {np.shape(self.start)}, but the model has {size} parameters: "
+                f"start has the shape {shape}, but the model has {size} parameters: "
                 "give a vector, with any bias last"
             )
 
@@ -109,7 +111,7 @@ class Experiment:
         """Whether the logged loss is that of one model on all rows, which is at least f*."""
         return self.logged in ("mean", "rank0")
 
-    def shards(self, seed: int) -> sharding.Shards:
+    def shards(self, seed: int) -> Split:
         """Return one split of the rows."""
         labels = self.loss.data.labels
         rows = np.arange(len(labels))

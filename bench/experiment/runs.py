@@ -54,7 +54,7 @@ def reference_runs(
     """Return the losses after the ascending `steps`. Those of a diverged run are not finite."""
     require_affordable(experiment, steps)
     algorithm = experiment.algorithm(int(steps[-1]))
-    parts = []
+    parts: list[Array] = []
     for seeds in batched(groups, _groups_at_once(experiment, algorithm), strict=False):
         progress(f"{len(parts) * len(seeds) / len(groups):.0%}")
         with np.errstate(all="ignore"):
@@ -87,7 +87,7 @@ def _step_entries(experiment: Experiment) -> int:
     """Return how many numbers one run holds at once: its shards, and the features in use."""
     shard = _shard_rows(experiment)
     used = max(_batch_rows(experiment), shard if experiment.logged == "shards" else 0)
-    return experiment.workers * (shard + used * experiment.loss.model.d)
+    return experiment.workers * (shard + used * int(experiment.loss.model.d))
 
 
 def _groups_at_once(experiment: Experiment, algorithm: Algorithm) -> int:
