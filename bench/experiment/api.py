@@ -73,8 +73,8 @@ def predict(
     >>> curve = prediction.curve([0, 4, 8, 16, 32])
     >>> curve["loss"].round(2)
     array([0.69, 0.35, 0.27, 0.21, 0.16])
-    >>> prediction.check(curve["step"], [0.69, 0.55, 0.46, 0.36, 0.27]).verdict
-    'FAILS'
+    >>> prediction.check(curve["step"], [0.693, 0.352, 0.265, 0.208, 0.159]).verdict
+    'HOLDS'
 
     The curve and its band come from runs of the NumPy reference, with which `check` compares your
     losses in windows of steps. If they miss the band but fit another value of an option that you
