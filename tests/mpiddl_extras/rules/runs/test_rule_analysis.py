@@ -9,9 +9,10 @@ import numpy as np
 import pytest
 
 import mpiddl
+from bench.output import status
 from mpiddl.rules import gallery, survey
 from mpiddl_extras.rules.analysis.fixed_point import FixedPoint, find_fixed_point
-from mpiddl_extras.rules.runs import analysis, budget, checks, status
+from mpiddl_extras.rules.runs import analysis, budget, checks
 from mpiddl_extras.rules.runs.loading import Graphs, make_rule
 from mpiddl_extras.rules.runs.setting import Setting
 from tests.mpiddl_extras.rules.analysis.quadratics import LR, UNEQUAL, quadratic, rounds_of
