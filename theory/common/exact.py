@@ -45,6 +45,6 @@ def _as_written(number: sp.Float) -> sp.Rational:
         if float(decimal := f"{value:.{_MAX_DIGITS}g}") == value:
             return sp.Rational(decimal)
     raise InexactNumber(
-        f"the float {value!r} is rounded, and a proof needs the exact number: "
+        f"the float {value!r} may be rounded, and a proof needs the exact number: "
         "write it with SymPy, as in sympy.Rational(1, 3) or sympy.sqrt(2)"
     )

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import sympy as sp
 
 from theory.common.algebra import factor_positive
-from theory.common.positivity import Domain
+from theory.common.positivity import Domain, value_at
 from theory.proof.derivation import Proof
 from theory.proof.facts import depends_on_step
 from theory.proof.forms import cancel_factors
@@ -27,7 +27,7 @@ def division_failures(proof: Proof) -> Iterator[str]:
     facts = proof._facts
     first_steps: dict[sp.Expr, int] = {}
     for divisor, step in facts.divisors.items():
-        value = facts.expanded(divisor).xreplace(proof.domain.point)
+        value = value_at(facts.expanded(divisor), proof.domain.point)
         for factor in _vanishing_factors(value, proof.domain):
             first_steps.setdefault(factor, step)
 

@@ -9,7 +9,7 @@ import sympy as sp
 
 from theory.common.positivity import Domain
 from theory.statement import positive
-from theory.symbols import H, L, T, delta, gam, lam, mom, mu, n, sigma2, tau, tauavg, taumax
+from theory.symbols import H, L, T, delta, gam, lam, mom, mu, n, omega, sigma2, tau, tauavg, taumax
 
 # Each symbol has the ends of its range. Products and roots of these values are exact as floats.
 GRID = {
@@ -140,6 +140,7 @@ def test_a_sign_that_fails_on_the_boundary_is_not_proved(conditions, value, stri
         ([gam <= sp.Min(1 / L, 1 / sp.sqrt(T))], 2 - gam * L),
         ([gam * L * sp.Max(2, tau) <= 1], 1 - gam * L),
         ([mom <= 0.9], 1 - 1.1 * mom),
+        ([gam <= sp.Min(1 / (2 * L), n / (2 * L * omega))], 2 - gam * L * (1 + omega / n)),
         ([gam * L + (gam * L) ** 2 * H * (H - 1) <= 1], 2 - gam * L),
         ([gam * L * taumax <= tauavg], 1 + taumax - gam * L * taumax),
     ],
@@ -162,3 +163,21 @@ def test_a_textbook_condition_gives_its_sign(conditions, value):
 )
 def test_a_condition_does_not_exclude_the_zero_of_its_lesser_side(conditions, value, is_positive):
     assert Domain(conditions).nonnegative(value, strict=True) == is_positive
+
+
+def test_a_power_of_zero_is_zero_only_if_its_exponent_cannot_be():
+    assert not Domain().at(lam, 0).nonnegative(-(lam**tau))
+    assert not Domain().at(lam, 0).nonnegative(1 - lam**tau, strict=True)
+    assert not Domain().at(lam, 0).are_equal(lam**tau, 0)
+    assert not Domain([gam * L <= 1 + lam**tau]).at(lam, 0).nonnegative(1 - gam * L)
+    assert not Domain([gam * L <= lam**tau]).at(lam, 0).is_empty()
+
+    assert Domain().at(lam, 0).is_zero(lam**T + lam ** (tau + 1))
+    assert Domain().at(lam, 0).at(tau, 0).are_equal(lam**tau, 1)
+
+
+def test_a_minimum_may_have_an_argument_that_is_infinite_on_a_face():
+    step = sp.Min(1 / L, 1 / (L * tau))
+    assert Domain([gam * L * tau <= 1]).nonnegative(step)
+    assert not Domain([gam * L * tau <= 1]).nonnegative(-step)
+    assert Domain([gam * L * tau <= 1, gam + step <= 2]).nonnegative(1 - gam * L * tau)

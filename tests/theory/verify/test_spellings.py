@@ -1,15 +1,19 @@
 """A true proof passes as a textbook writes it, or its refusal names the cause."""
 
+from dataclasses import replace
+
 import pytest
 import sympy as sp
 
 from theory.catalogue.shared.lemmas import F_NEXT, NOISE, SMOOTH_SGD, F, descent, sq
 from theory.common.exact import InexactNumber, exact
-from theory.proof.forms import Vector
+from theory.common.positivity import Domain
+from theory.proof.derivation import Proof, ProofError
+from theory.proof.forms import ONE, Vector
 from theory.proof.rules import telescope
 from theory.proof.setting import SGD
 from theory.statement import Measure, Source, positive
-from theory.symbols import Delta, H, L, T, gam, lam, n, sigma2, tauavg, taumax
+from theory.symbols import Delta, H, L, T, gam, lam, n, sigma2, tau, tauavg, taumax
 from theory.theorem import Theorem
 from theory.verify.check import all_mutants, check
 
@@ -111,3 +115,27 @@ def test_floats_in_the_bound_and_in_the_steps():
     assert algebra(nonconvex_sgd(gam * L <= 1, 0.5 * (2 * BOUND))).ok
     assert not algebra(nonconvex_sgd(gam * L <= 1, 0.999999 * BOUND)).ok
     assert "Rational" in algebra(nonconvex_sgd(gam * L <= 1, half=0.2**0.5)).verdict
+
+
+@pytest.mark.slow
+def test_a_condition_that_sympy_takes_to_be_false_is_refused():
+    assert "vacuous" in algebra(nonconvex_sgd((tau <= 0, gam * L * taumax <= tauavg))).verdict
+
+
+def test_an_axiom_names_its_arguments():
+    with pytest.raises(ProofError, match="variance"):
+        Proof(Domain()).axiom("independent", NOISE)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("bound", "is_true"), [(2 * BOUND, True), (BOUND / 4, False)])
+def test_the_manuals_step_gives_only_a_looser_bound(bound, is_true):
+    def derive(proof):
+        g = Vector.mean("g")
+        claim = descent(proof, g, -gam * (g + NOISE.part("mean")))
+        claim = telescope(proof, claim, F, F_NEXT, Delta)
+        claim = proof.relax(claim, ONE, bound / proof.isolate(claim, sq(g)))
+        return proof.isolate(claim, sq(g))
+
+    report = algebra(replace(nonconvex_sgd(gam * L <= 1, bound), derive=derive))
+    assert report.ok if is_true else "constant term" in report.verdict
