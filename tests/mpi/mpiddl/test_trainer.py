@@ -268,11 +268,21 @@ def test_weights_that_one_rank_sets_are_refused_in_the_first_step(comm, variant)
         trainer.step(np.ones(2))
 
 
-def test_the_first_round_of_local_steps_may_end_in_close_on_some_workers(comm):
+@pytest.mark.parametrize("steps", [2, 100])  # the replicas are compared after 100
+def test_a_round_of_local_steps_may_end_in_close_on_some_workers(comm, steps):
     with mpiddl.Trainer(np.zeros(2), "local:2 / allreduce / sgd:1", timeout=60) as trainer:
-        for _ in range(1 if comm.rank else 2):
+        for _ in range(steps - 1 if comm.rank else steps):
             trainer.step(np.full(2, comm.size))
-    np.testing.assert_allclose(trainer.params, -comm.size - 1)
+    np.testing.assert_allclose(trainer.params, -comm.size * (steps - 1) - 1)
+
+
+@pytest.mark.mpi(min_size=2)
+def test_local_replicas_are_compared_during_training(comm):
+    trainer = mpiddl.Trainer(np.zeros(2), "local:2 / allreduce / sgd:1", timeout=60)
+    trainer._core.replica.synced_x[0] = comm.rank  # as a faulty exchange would
+    with pytest.raises(ConfigurationError, match="after step 100:"), trainer:
+        for _ in range(101):
+            trainer.step(np.ones(2))
 
 
 @pytest.mark.parametrize(
