@@ -45,7 +45,7 @@ class Save:
     step: int = -1
     site: int = 0
     is_own: bool = False  # whether it held the worker's own weights, and not the common ones
-    is_written: bool = False  # whether `torch.save` has run while the model still held those
+    writers: frozenset[str] = frozenset()  # the libraries that wrote a file while it held those
     is_reloaded: bool = False  # whether the script has loaded weights since, as to restore a backup
 
 
@@ -164,17 +164,17 @@ class CommonModel:
         if self.habits.look(site, steps):
             is_replaced = self._views or state.pending_load or state.loads.counts
             is_own = differs and not is_replaced
-            is_written = self.has_saved_own() and self.last_save.is_written
-            self.last_save = Save(steps, site, is_own, is_own and is_written)
+            writers = self.last_save.writers if is_own and self.has_saved_own() else frozenset()
+            self.last_save = Save(steps, site, is_own, writers)
             return is_own
         if site == self.last_save.site and self.last_save.step < steps:
             self.last_save = Save()
         return False
 
-    def note_write(self) -> None:
-        """Note a call of `torch.save`. A state dict refers to the parameters as they are now."""
+    def note_write(self, library: str) -> None:
+        """Note that `library` writes tensors. A state dict refers to the parameters as they are now."""
         if self.has_saved_own() and not self._views:
-            self.last_save.is_written = True
+            self.last_save.writers |= {library}
 
     def note_load(self, values: dict[Tensor, object], assign: bool) -> None:
         """Note that the script loads weights."""

@@ -42,6 +42,8 @@ import os
 from collections.abc import Callable
 from datetime import timedelta
 from functools import wraps
+from importlib import import_module
+from importlib.util import find_spec
 from typing import Any, NoReturn
 
 import torch
@@ -86,6 +88,7 @@ def install(workers: MPI.Intracomm, manager: SessionManager) -> None:
     is_auto = manager.settings.plan is not None
     if manager.sends_updates or is_auto:
         _patch_looks(manager)
+        _patch_safetensors(manager)
         distributed_checkpoint.keep_whole(manager)
     if manager.has_state or is_auto:
         distributed_checkpoint.install(manager.optimizers.hooks)
@@ -265,7 +268,7 @@ def _patch_looks(manager: SessionManager) -> None:
             if key in pickled:
                 manager.before_save(session)
             if not torch.is_storage(obj):  # as when a tensor is pickled for a collective
-                session.common.note_write()
+                session.common.note_write("torch")
         original_save(obj, *arguments, **options)
 
     @wraps(original_train)
@@ -281,6 +284,24 @@ def _patch_looks(manager: SessionManager) -> None:
 
     _install(nn.Module, state_dict=state_dict, train=train, cpu=cpu)
     torch.save = save
+
+
+def _patch_safetensors(manager: SessionManager) -> None:
+    """Tell the sessions when safetensors writes, as it does for Accelerate and Transformers."""
+    if not find_spec("safetensors"):
+        return
+    module = import_module("safetensors.torch")
+
+    def noting(original: Callable[..., Any]) -> Callable[..., Any]:
+        @wraps(original)
+        def write(*arguments: Any, **options: Any) -> Any:
+            for session in list(manager.sessions):
+                session.common.note_write("safetensors")
+            return original(*arguments, **options)
+
+        return write
+
+    vars(module).update(save=noting(module.save), save_file=noting(module.save_file))
 
 
 def _patch_backward(manager: SessionManager) -> None:

@@ -39,7 +39,7 @@ class FinalSave(NamedTuple):
     step: int
     is_own: bool
     is_final: bool  # whether it held the worker's own weights after its last step, not as a backup
-    is_written: bool
+    writers: frozenset[str]
     has_optimizer_state: bool
 
     @classmethod
@@ -48,9 +48,9 @@ class FinalSave(NamedTuple):
         common = session.common
         save = common.last_save
         has_state = common.step_of_optimizer_state == save.step
-        is_backup = save.is_reloaded and not save.is_written
+        is_backup = save.is_reloaded and not save.writers
         is_final = common.has_saved_own() and not is_backup
-        return cls(save.step, save.is_own, is_final, save.is_written, has_state)
+        return cls(save.step, save.is_own, is_final, save.writers, has_state)
 
 
 def summary(session: DDPSession) -> str:
@@ -129,7 +129,7 @@ def report_save(session: DDPSession, own: FinalSave) -> str:
     message = (
         "the script took the model's state dict after step {}, when it was one worker's own, so "
         "what it saved may lack the others' latest steps. For the common model, call "
-        "torch.distributed.barrier() on all ranks before saving, or pass --save FILE"
+        "torch.distributed.barrier() on all ranks before state_dict(), or pass --save FILE"
     )
     if _loses_steps(saves) and not session.settings.save:
         return message.format(max(save.step for save in saves if save.is_final))
@@ -147,5 +147,6 @@ def _loses_steps(saves: list[FinalSave]) -> bool:
     """
     if not all(save.is_final for save in saves):
         return any(save.is_final for save in saves)
-    are_checkpoints = all(save.is_written and save.has_optimizer_state for save in saves)
-    return len(saves) > 1 and any(save.is_written for save in saves) and not are_checkpoints
+    write_alike = len({save.writers for save in saves}) == 1
+    are_checkpoints = write_alike and all(save.has_optimizer_state for save in saves)
+    return len(saves) > 1 and any(save.writers for save in saves) and not are_checkpoints

@@ -4,6 +4,8 @@ import gc
 import os
 import sys
 from contextlib import contextmanager
+from importlib import import_module
+from importlib.util import find_spec
 
 import torch
 import torch.distributed as dist
@@ -20,6 +22,8 @@ PATCHED = (
     *(dist.checkpoint.state_dict, dist.checkpoint.default_planner),
     *(dist.checkpoint, dist.checkpoint.state_dict_saver, torch),
 )
+if find_spec("safetensors"):
+    PATCHED += (import_module("safetensors.torch"),)
 functions = []
 
 

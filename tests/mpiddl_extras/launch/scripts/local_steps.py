@@ -288,6 +288,26 @@ def test_own_final_models_fail_the_job_unless_they_are_checkpoints(writers, with
         run(script, "local:2")
 
 
+@pytest.mark.parametrize("case", ["at once", "beside checkpoints", "after a barrier"])
+def test_a_final_model_that_safetensors_writes_is_common_or_fails(case, tmp_path):
+    safetensors = pytest.importorskip("safetensors.torch")
+    file = tmp_path / "model.safetensors"
+
+    def script():
+        model = DDP(network())
+        steps(model, optimizer := adam(model), batches(3))
+        state = model.state_dict()
+        if case == "beside checkpoints":  # as Accelerate's save_state
+            torch.save(optimizer.state_dict(), io.BytesIO())
+        elif case == "after a barrier":
+            dist.barrier()
+        if RANK == 0:
+            safetensors.save_file({name: tensor.clone() for name, tensor in state.items()}, file)
+
+    with nullcontext() if case == "after a barrier" else pytest.raises(SystemExit, match="2"):
+        run(script, "local:2")
+
+
 def test_saving_alone_fails_the_job_and_an_option_writes_the_final_model(tmp_path, capsys):
     def script():
         model = DDP(network())

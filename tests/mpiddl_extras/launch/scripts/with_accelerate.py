@@ -15,6 +15,7 @@ for step, x in enumerate(loader):
         accelerator.backward(loss := task.loss(model, x))
         optimizer.step()
         assert len(accelerator.gather(loss)) == accelerator.num_processes
+accelerator.wait_for_everyone()
 accelerator.save_state(options.folder)
 accelerator.end_training()
 task.report(model, options.folder)
