@@ -172,7 +172,7 @@ class CommonModel:
         return False
 
     def note_write(self, library: str) -> None:
-        """Note that `library` writes tensors. A state dict refers to the parameters as they are now."""
+        """Note a write by `library`. A state dict refers to the parameters as they are now."""
         if self.has_saved_own() and not self._views:
             self.last_save.writers |= {library}
 

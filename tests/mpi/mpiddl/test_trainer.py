@@ -280,9 +280,10 @@ def test_a_round_of_local_steps_may_end_in_close_on_some_workers(comm, steps):
 def test_local_replicas_are_compared_during_training(comm):
     trainer = mpiddl.Trainer(np.zeros(2), "local:2 / allreduce / sgd:1", timeout=60)
     trainer._core.replica.synced_x[0] = comm.rank  # as a faulty exchange would
+    for _ in range(99):
+        trainer.step(np.ones(2))
     with pytest.raises(ConfigurationError, match="after step 100:"), trainer:
-        for _ in range(101):
-            trainer.step(np.ones(2))
+        trainer.step(np.ones(2))
 
 
 @pytest.mark.parametrize(
