@@ -40,6 +40,7 @@ from mpiddl.comm import Request
 from mpiddl.compression import Channel
 from mpiddl.optim import Optimizer, apply_optimizer
 from mpiddl.optim.weight_decay import apply_fraction
+from mpiddl.synchronization import ManualPeriod
 
 
 def apply_mean(
@@ -65,11 +66,17 @@ class SyncServer(RoundServer):
         """Apply the pushes (`sizes`: bytes per worker), and start the replies."""
         clock = self.round
         self.round += 1
-        pushes = map(self.decode_push, sizes, sizes.values())  # lazily: they may share a buffer
+        sent = sizes
+        if isinstance(self.context.sync.period, ManualPeriod):
+            sent = self._without_absent(sizes)
+        pushes = map(self.decode_push, sent, sent.values())  # lazily: they may share a buffer
         count: float = len(sizes)
         if self.context.shares and count < len(self.clocks):  # else they add up to that count
             count = sum(self.context.shares[worker] for worker in sizes) or 1
-        state, payload = self.aggregate(pushes, count, clock)
+        if sent:
+            state, payload = self.aggregate(pushes, count, clock)
+        else:
+            state, payload = self.encode_model(self.reply_state)
 
         rows = []
         for worker, nbytes in sizes.items():
@@ -81,6 +88,11 @@ class SyncServer(RoundServer):
             sends.append(self.send_reply(worker, row, 0, state, payload))
         self.record_shard(self.pushes)
         return sends
+
+    def _without_absent(self, sizes: dict[int, int]) -> dict[int, int]:
+        """Leave out the empty pushes. That of this rank's own worker never has a size."""
+        local = None if self.context.bucket.is_absent else self.comm.rank
+        return {worker: size for worker, size in sizes.items() if size or worker == local}
 
 
 class AsyncServer(SequentialServer):

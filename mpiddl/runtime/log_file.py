@@ -74,6 +74,7 @@ class LogFile:
         self.path = path.resolve()
         self.has_shared_model = False
         self.shares: Sequence[float] = ()  # of weighted workers
+        self.round_shares: dict[int, Sequence[float]] = {}  # of manual rounds without a row yet
         self._latest: dict[int, WorkerRecord] = {}
         self._probes: dict[int, tuple[Array, Array]] = {}  # not yet in a row
         self._gradients: _Centered | None = None  # of the last probe
@@ -120,6 +121,10 @@ class LogFile:
 
         steps, seconds, sent, *_ = zip(*self._latest.values(), strict=True)
         shares = self._shares_of(records)
+        workers = len(records)
+        if round_shares := self.round_shares.pop(steps[0], None):
+            shares = {worker: share for worker, share in enumerate(round_shares) if share}
+            workers = len(shares)
         total = sum(share * records[worker].losses[0] for worker, share in shares.items())
         count = sum(share * records[worker].losses[1] for worker, share in shares.items())
         row = {
@@ -128,7 +133,7 @@ class LogFile:
             "bytes": None if None in sent else sum(sent) // len(sent),
             "lr": next((one.lr for one in records.values() if one.lr is not None), None),
             "loss": total / count if count else None,
-            "workers": len(records),
+            "workers": workers,
             SHARED_MODEL: 1 if self.has_shared_model else None,
             EFFECTIVE_WORKERS: _effective_workers(shares),
             "undelivered": next(iter(records.values())).undelivered,  # equal on all workers

@@ -1,4 +1,4 @@
-"""Blocking all-reduces of the caller's arrays, CPU tensors and numbers, and dicts of them.
+"""Blocking all-reduces of the caller's arrays, CPU tensors and numbers, also in containers.
 
 Every call starts with an exchange of digests of its arguments, so that mismatched calls
 raise on all ranks instead of hanging or mixing unrelated data. A digest also covers the failures
@@ -18,8 +18,10 @@ from typing import Any
 import numpy as np
 
 from mpiddl.arrays import Array, namespace
+from mpiddl.comm import DONE, Request
 from mpiddl.comm.collectives import auto, halving_doubling, parse_allreduce
 from mpiddl.comm.collectives.blocks import blocks
+from mpiddl.comm.collectives.subgroup import subgroup
 from mpiddl.comm.engine import Engine
 from mpiddl.comm.node import PROPOSAL
 from mpiddl.comm.out_of_band import OutOfBand
@@ -28,12 +30,16 @@ from mpiddl.devices import device_of, is_array
 from mpiddl.errors import BufferMismatch, ConfigurationError
 from mpiddl.runtime import shutdown
 from mpiddl.runtime.failures import Failures, require_same_failures, seen_failures
+from mpiddl.runtime.nested import CONTAINERS, flatten, is_nested, rebuild
 lazy from mpiddl.runtime.deadlock import collective_call
 lazy from mpiddl.runtime.pauses import meet
 
 MAX_NATIVE_BYTES = 16 << 10  # up to which `auto` calls MPI_Allreduce, without shared memory
 ARGUMENTS = "the shape, dtype, op and collective of allreduce"
 FLOATS = {np.dtype(np.float32): "float32", np.dtype(np.float64): "float64"}
+INTEGERS = "bool", "int8", "int16", "int32", "int64", "uint8", "uint16", "uint32"  # they fit int64
+EXTREMES = {"max": "maximum", "min": "minimum"}  # with their functions in NumPy and CuPy
+OPS = "mean", "sum", *EXTREMES
 _instance_ids = count()  # tells SharedGradients of equal shape apart
 
 
@@ -45,7 +51,7 @@ def allreduce(
     *,
     out: Array | None = None,
 ) -> Array:
-    """Return the "mean" or the "sum" (`op`) of `x` over all ranks; collective.
+    """Return the "mean", "sum", "max" or "min" (`op`) of `x` over all ranks; collective.
 
     >>> gradient = np.array([1.0, 2.0])
     >>> mpiddl.allreduce(gradient, collective="auto", out=gradient)  # the mean, in place
@@ -54,27 +60,33 @@ def allreduce(
     True
     >>> mpiddl.allreduce({"weight": np.ones(2), "loss": 0.5})
     {'weight': array([1., 1.]), 'loss': 0.5}
+    >>> mpiddl.allreduce([np.array([3, 4]), 0.5], op="max")
+    [array([3, 4]), 0.5]
 
     Parameters
     ----------
-    x : float32 or float64 array or CPU tensor of any shape and layout, a number, or a dict of these
-        Keys, shapes and dtypes are the same on every rank. Any layout or order of keys gives the
-        same result. Autograd does not record the operation.
+    x : array, CPU tensor or number, or nested dicts, lists and tuples of these
+        Arrays and tensors hold float32, float64, Booleans, or integers other than uint64. Keys,
+        shapes and dtypes are the same on every rank. Any layout or order of keys gives the same
+        result. Autograd does not record the operation.
     comm : MPICommunicator or mpi4py.MPI.Intracomm or None
         Defaults to COMM_WORLD. The duplicates made for an mpi4py communicator are reused until it
         is freed.
     op : str or mpi4py.MPI.Op
-        "mean" or "sum". `MPI.SUM` stands for "sum".
+        "mean", "sum", "max" or "min"; or `MPI.SUM`, `MPI.MAX` or `MPI.MIN`. A NaN on any rank is
+        the maximum and the minimum.
     collective : str
         ``auto`` (recommended), or another algorithm from `comm/collectives`, such as ``ring``.
-    out : array, CPU tensor or dict of these, optional
-        Receives the result; it has the keys, shape, dtype and device of `x`, and may be `x`.
+        Extremes and sums of integer arrays always use the default.
+    out : array or CPU tensor, or containers of these, optional
+        Receives the result, whose keys, shape, dtype and device it has. It may be `x`.
 
     Returns
     -------
-    array, tensor, float or dict
-        `out`, or else a new C-contiguous array or tensor like `x`; a float for a Python number or
-        a NumPy integer; a dict of those for a dict. Bitwise identical on all ranks.
+    array, tensor or float, or containers of these
+        `out`, or else a new C-contiguous array or tensor like `x`, or a float for a Python number
+        or a NumPy integer. Arrays of integers and Booleans give int64, or a mean in float64. The
+        result is bitwise identical on all ranks.
 
     Raises
     ------
@@ -99,7 +111,7 @@ def _guarded_allreduce(x: Array, comm: Any, op: object, collective: str, out: Ar
         if collective == "auto" and (op == "mean" or op == "sum") and _are_plain_arrays(x, out):
             _allreduce_auto(mpi_comm, x, out, op, seen_failures())
             return out
-        reduce = _allreduce_dict if isinstance(x, Mapping) else _allreduce
+        reduce = _allreduce_container if isinstance(x, CONTAINERS) else _allreduce
         return reduce(x, mpi_comm, op, str(collective).strip(), out)
     except BaseException as error:
         if cached:
@@ -126,7 +138,7 @@ def _cache_lookup() -> Any:
 
 def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None) -> Array:
     try:
-        source = _as_array(x)
+        source = _as_source(x, op)
         target = None if out is None else _as_target(out, source)
     except BufferMismatch as error:
         _require_same_arguments(comm, str(error))
@@ -135,18 +147,22 @@ def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None)
     on_host = isinstance(source, np.ndarray)
     direct = target is not None and target.flags.c_contiguous
     total: Array = target if direct else namespace(source).empty(source.shape, source.dtype)
-    if collective == "auto" and on_host and op in ("mean", "sum"):
+    adds_floats = op in ("mean", "sum") and source.dtype.kind == "f"
+    if collective == "auto" and on_host and adds_floats:
         if np.may_share_memory(source, total):
             total[...], source = source, total  # free if they are the same view
         _allreduce_auto(comm, source, total, op, seen_failures())
     else:
         where = () if on_host or collective not in ("auto", "native") else ("on a device",)
         _require_same_arguments(comm, source.shape, source.dtype, op, collective, *where)
-        mean = _is_mean(op)
+        _require_op(op, OPS)
         algorithm = parse_allreduce(collective, comm.size)
+        if not adds_floats:  # other collectives may hand over to MPI, whose maximum can drop a NaN
+            algorithm = halving_doubling.allreduce
+        ranks = _combining_by(EXTREMES[op], comm) if op in EXTREMES else comm
         total[...] = source
-        Engine(comm).run(algorithm(comm, total.reshape(-1)))
-        if mean:
+        Engine(comm).run(algorithm(ranks, total.reshape(-1)))
+        if op == "mean":
             total /= comm.size
 
     if target is not None:
@@ -159,13 +175,39 @@ def _allreduce(x: Array, comm: Any, op: str, collective: str, out: Array | None)
     return float(total) if _is_number(x) else total
 
 
+def _combining_by(function: str, comm: Any) -> Any:
+    """Return a communicator whose collectives apply the array `function` instead of adding."""
+
+    def combine(target: Array, other: Array) -> Request:
+        getattr(namespace(target), function)(target, other, out=target)
+        return DONE
+
+    ranks: Any = subgroup(comm, range(comm.size))
+    ranks.add = combine
+    return ranks
+
+
+def _allreduce_container(x: Any, comm: Any, op: str, collective: str, out: Any) -> Any:
+    if not is_nested(x):
+        return _allreduce_dict(x, comm, op, collective, out)
+
+    try:
+        leaves = flatten(x)
+        targets = None if out is None else flatten(out)
+    except ConfigurationError as error:
+        _require_same_arguments(comm, str(error))
+        raise
+    totals = _allreduce_dict(leaves, comm, op, collective, targets)
+    return rebuild(x, totals) if out is None else out
+
+
 def _allreduce_dict(
-    x: Mapping[object, Array], comm: Any, op: str, collective: str, out: Array | None
+    x: Mapping[Any, Array], comm: Any, op: str, collective: str, out: Array | None
 ) -> Array:
     """Reduce each entry of `x`; `out` changes only if all succeed."""
     keys = sorted(x, key=str)
     try:
-        entries = [_describe_entry(key, x, out) for key in keys]
+        entries = [_describe_entry(key, x, out, op) for key in keys]
     except BufferMismatch as error:
         _require_same_arguments(comm, str(error))
         raise
@@ -181,14 +223,12 @@ def _allreduce_dict(
     return out
 
 
-def _describe_entry(key: object, x: Mapping[object, Array], out: Array | None) -> str:
+def _describe_entry(key: object, x: Mapping[object, Array], out: Array | None, op: str) -> str:
     """Return the key, shape and dtype of an entry; BufferMismatch if it cannot be reduced."""
     if out is not None and not (isinstance(out, Mapping) and out.keys() == x.keys()):
-        raise BufferMismatch("x is a dict, so out must be a dict with the same keys, or None")
-    if isinstance(x[key], Mapping):
-        raise BufferMismatch(f"the entry {key!r} is itself a dict: pass a flat dict")
+        raise BufferMismatch("out must have the same keys and lengths as x, or be None")
     try:
-        source = _as_array(x[key])
+        source = _as_source(x[key], op)
         if out is not None:
             _as_target(out[key], source)
     except BufferMismatch as error:
@@ -239,15 +279,16 @@ def _allreduce_auto(comm: Any, x: Array, out: Array, op: str, failures: Failures
 def _name_of(op: object) -> str:
     """Return an operation as text that is equal on all ranks, and so has no address."""
     mpi = sys.modules.get("mpi4py.MPI")
-    if mpi and isinstance(op, mpi.Op) and op == mpi.SUM:
-        return "sum"
+    if mpi and isinstance(op, mpi.Op):
+        for name in "sum", *EXTREMES:
+            if op == getattr(mpi, name.upper()):
+                return name
     return re.sub(r" at 0x[\da-f]+", "", str(op))
 
 
-def _is_mean(op: str) -> bool:
-    if op not in ("mean", "sum"):
-        raise ConfigurationError(f"allreduce op must be mean or sum, got {op!r}")
-    return op == "mean"
+def _require_op(op: str, known: tuple[str, ...]) -> None:
+    if op not in known:
+        raise ConfigurationError(f"allreduce op must be {' or '.join(known)}, got {op!r}")
 
 
 def _is_tensor(x: object) -> bool:
@@ -259,8 +300,16 @@ def _is_number(x: object) -> bool:
     return isinstance(x, (int, float, np.integer, np.bool_)) and not isinstance(x, np.floating)
 
 
+def _as_source(x: Any, op: str) -> Array:
+    """Like `_as_array`, but widen integers to the result's dtype, since narrow ones would wrap."""
+    array = _as_array(x)
+    if array.dtype.kind == "f":
+        return array
+    return array.astype(np.float64 if op == "mean" else np.int64)
+
+
 def _as_array(x: Any) -> Array:
-    """Return `x` as a NumPy or device array of floats, sharing its memory if it has any."""
+    """Return `x` as a NumPy or device array, sharing its memory if it has any."""
     if type(x) is np.ndarray and x.dtype in FLOATS:
         return x
 
@@ -273,8 +322,10 @@ def _as_array(x: Any) -> Array:
 
     prefix = "masked " if isinstance(x, np.ma.MaskedArray) else ""
     dtype = prefix + str(getattr(x, "dtype", type(x).__name__))
-    if dtype.removeprefix("torch.") not in FLOATS.values():
-        if _is_tensor(x):
+    if dtype.removeprefix("torch.") not in (*FLOATS.values(), *INTEGERS):
+        if dtype == "uint64":
+            remedy = "x.astype(numpy.int64)"
+        elif _is_tensor(x):
             remedy = "x.float() or x.item()"
         elif dtype.startswith("masked"):
             remedy = "x.filled(0.0)"
@@ -283,7 +334,8 @@ def _as_array(x: Any) -> Array:
         else:
             remedy = "numpy.asarray(x, float)"
         raise BufferMismatch(
-            f"allreduce requires float32 or float64 arrays, got {dtype}: pass {remedy}"
+            "allreduce requires arrays of float32, float64 or integers that fit int64, got "
+            f"{dtype}: pass {remedy}"
         )
 
     if _is_tensor(x):
@@ -366,7 +418,9 @@ class SharedGradient:
     def __init__(self, shape: Any, dtype: Any = np.float32, comm: Any = None) -> None:
         mpi_comm: Any = comm if isinstance(comm, OutOfBand) else _cache_lookup()(comm).comm
         try:
-            like = _as_array(np.broadcast_to(np.zeros((), dtype), shape))
+            like = np.broadcast_to(np.zeros((), dtype), shape)
+            if like.dtype not in FLOATS:
+                raise TypeError(f"unsupported dtype {like.dtype}")
         except (TypeError, ValueError) as error:
             message = (
                 "SharedGradient requires nonnegative integer dimensions and NumPy's float32 or "
@@ -418,7 +472,8 @@ class SharedGradient:
                 self._barrier(op)
         else:
             self._barrier(op)
-        mean = _is_mean(op)
+        _require_op(op, ("mean", "sum"))
+        mean = op == "mean"
         if not self.zero_copy:
             Engine(comm).run(auto.allreduce(comm, table[0], out=table[1], mean=mean))
             return self._result

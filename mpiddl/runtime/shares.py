@@ -44,25 +44,31 @@ def checked_weight(weight: Any) -> float | None:
 
 def shares_of(weights: Sequence[float | None], variant: Variant) -> tuple[float, ...]:
     """Return the shares of the workers with these `weights`, or () if they have none."""
-    given = [Fraction(weight) for weight in weights if weight is not None]
+    given = [weight for weight in weights if weight is not None]
     if not given:
         return ()
-    total = sum(given)
-    if len(given) < len(weights) or not total:
+    if len(given) < len(weights) or not any(given):
         raise ConfigurationError(
             f"the workers have the weights {list(weights)}: give each one, and not all 0"
         )
-    if obstacle := _obstacle(variant):
+    if obstacle := obstacle_to_weights(variant):
         raise ConfigurationError(
             f"weight has no exact meaning under {variant}, because {obstacle}: omit it, or use a "
             "variant such as local:4 / ps / sgd:0.1"
         )
     if len(set(given)) > 1:
-        _require_scale(variant.channel)
-    return tuple(float(weight * len(given) / total) for weight in given)
+        require_scale(variant.channel)
+    return normalized(given)
 
 
-def _obstacle(variant: Variant) -> str:
+def normalized(weights: Sequence[float]) -> tuple[float, ...]:
+    """Scale `weights` to a mean of 1, with one rounding each. If all are 0, they stay so."""
+    exact = [*map(Fraction, weights)]
+    total = sum(exact) or 1
+    return tuple(float(weight * len(exact) / total) for weight in exact)
+
+
+def obstacle_to_weights(variant: Variant) -> str:
     """Return why scaled updates would not give the weighted mean, or "" if they do."""
     architecture = variant.architecture
     outer = variant.optimizers.outer
@@ -77,7 +83,7 @@ def _obstacle(variant: Variant) -> str:
     return ""
 
 
-def _require_scale(channel: Channel) -> None:
+def require_scale(channel: Channel) -> None:
     """Raise ConfigurationError unless `channel` and all its compressors keep scale."""
     for part in (channel, *nested_compressors(channel.compressor)):
         if declares(part, "keeps_scale"):

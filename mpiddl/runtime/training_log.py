@@ -13,7 +13,7 @@ import math
 import time
 import warnings
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from os import PathLike
 from pathlib import Path
@@ -27,6 +27,7 @@ from mpiddl.comm.engine import Task
 from mpiddl.comm.watchdog import BACKGROUND
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError, Diverged
+from mpiddl.optim.options import BaseOptimizerConfig
 from mpiddl.runtime.log_file import LogFile, WorkerRecord
 from mpiddl.runtime.sketch import Sketch
 from mpiddl.system.validation import require_integer
@@ -99,7 +100,7 @@ class TrainingLog:
         self._first_step: int | None = None  # since construction or `load_state_dict`
 
         self._collector = file and _Collector(core, file, self.sketch.size)
-        if file and core.workers == 1:
+        if file and core.workers == 1 and not core.has_manual_rounds:
             warnings.warn(
                 f"the gradient columns of {file.path} stay empty, since telling the gradient from "
                 "its noise takes at least two workers",
@@ -206,6 +207,36 @@ class TrainingLog:
         self._losses = [*state["losses"]]
         self._reply_offset += state["replies"] - self._reply_bytes()
         self._first_step = None
+
+
+class RoundLog(TrainingLog):
+    """The log of rounds that the script ends: its `step` counts them, and each has a row.
+
+    It takes no probes, since the workers have no step in common.
+    """
+
+    def begin_step(self, steps: int) -> None:
+        """Measure the worker's counters if a round begins."""
+        if self.core.local_step:
+            return
+        self._steps = self.core.clock
+        if self._first_step is None:
+            self._first_step = self._steps
+        self._measure(self._steps)
+
+    def end_round(self, shares: Sequence[float]) -> None:
+        """Send the record of the current round, in which the workers have these `shares`."""
+        if self.file:
+            self.file.round_shares[self._steps] = shares
+        if self._losses:  # so that a worker counts by its share, however many steps it took
+            self._losses = [sum(map(float, self._losses)) / len(self._losses)]
+        inner = self.core.variant.optimizers.inner
+        lr = inner.rate_at(self._steps) if isinstance(inner, BaseOptimizerConfig) else None
+        self.send(None, lr)
+
+    def close(self, steps: int) -> None:
+        """Send the last record, with the counters after all rounds."""
+        super().close(self.core.clock)
 
 
 class _Collector:

@@ -4,6 +4,7 @@
 |------------------------|-----------|-----------------------|------------------------------------|
 | `bsp`                  | BSP       | one step              | this round of all peers            |
 | `local:H`              | Local     | H steps               | the same                           |
+| `local:manual`         | Local     | up to `end_round()`   | the same                           |
 | `post_local:H,after=C` | PostLocal | one step, later H     | the same                           |
 | `growing:H,every=E`    | Growing   | 1, 2, 4, .. H steps   | the same                           |
 | `ssp:s`                | SSP       | one step, or `period` | the rounds up to s before this one |
@@ -51,6 +52,13 @@ class Synchronization(Protocol):
 
 synchronizations: Registry[Any] = Registry("mpiddl.synchronization", "synchronization")
 synchronizations.example_values = {"period": "4", "staleness": "2", "every": "100", "after": "100"}
+
+
+class ManualPeriod(int):
+    """The period of rounds that the script ends (runtime/rounds.py): more steps than any takes."""
+
+    def __repr__(self) -> str:
+        return "manual"
 
 
 class _Periodic(Protocol):

@@ -33,7 +33,7 @@ from mpiddl.optim import InnerOuterPair, OptimizerConfig, Optimizers, optimizers
 from mpiddl.optim.sgd import SGD
 from mpiddl.registry import Implicit, unknown_message
 from mpiddl.schedule import Schedule, schedules
-from mpiddl.synchronization import Synchronization, synchronizations
+from mpiddl.synchronization import ManualPeriod, Synchronization, synchronizations
 from mpiddl.variant.spelling import DEFAULT_PARTS, normalized_parts, split
 
 __all__ = ["Variant", "check_warmup", "parse_channel", "split"]
@@ -150,6 +150,11 @@ class Variant:
         return self.architecture.timing_dependent(self.sync)
 
     @property
+    def has_manual_rounds(self) -> bool:
+        """Whether the script ends each round, as under ``local:manual``."""
+        return isinstance(self.sync.period, ManualPeriod)
+
+    @property
     def lacks_gamma(self) -> bool:
         """Whether it mixes along a graph, and leaves the consensus step size to the default."""
         return isinstance(getattr(self.architecture, "gamma", None), Implicit)
@@ -161,8 +166,17 @@ class Variant:
         architecture: Any = self.architecture
         return replace(self, architecture=replace(architecture, gamma=1.0))
 
-    def check(self, problem: Any, size: int) -> None:
-        """Raise ConfigurationError if two components are incompatible; sends no message."""
+    def check(self, problem: Any, size: int, *, ends_rounds: bool = False) -> None:
+        """Raise ConfigurationError if two components are incompatible; sends no message.
+
+        Only a caller that `ends_rounds` itself can run ``local:manual``.
+        """
+        if self.has_manual_rounds and not ends_rounds:
+            raise ConfigurationError(
+                f"under {self.sync}, only Trainer.end_round() ends a round: use a period, as in "
+                "local:4. To simulate sampled clients, use the rule fedavg"
+            )
+
         workers = size - self.architecture.servers
         if workers < 1:
             raise ConfigurationError(
@@ -283,6 +297,8 @@ class Variant:
 
 def workers_may_leave(variant: Variant) -> bool:
     """Return whether the other workers can go on after one has finished."""
+    if variant.has_manual_rounds:  # or a worker that skips `end_round` would go unnoticed
+        return False
     architecture = variant.architecture
     return variant.timing_dependent or (architecture.has_servers and group_size(architecture) == 1)
 

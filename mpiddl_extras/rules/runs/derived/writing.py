@@ -42,6 +42,8 @@ class RuleWriter:
     def __init__(self, variant: Variant, shapes: Shapes, workers: int = WORKERS) -> None:
         if variant.timing_dependent:
             raise NoRuleError(f"{variant.sync} / {variant.architecture} depends on timing")
+        if variant.has_manual_rounds:
+            raise NoRuleError(f"under {variant.sync}, the script decides who takes how many steps")
         self.graph = ""  # as `worker.mix` takes it
         self.dimension: int | None = None  # if a constant of the rule depends on it
         self._variant = variant

@@ -120,6 +120,11 @@ def equal_variant(rule: ShippedRule) -> Variant:
 
 def described_algorithm(variant: Variant, workers: int) -> Algorithm:
     """Describe a variant, or raise ConfigurationError if the library would not train it."""
+    if variant.has_manual_rounds:
+        raise NoTheorem(
+            f"none of the catalogue covers {variant.sync}: the theorems need all workers in every "
+            "round, with equally many steps, as in local:4"
+        )
     with warnings.catch_warnings(action="ignore"):  # advice on a model that is not the user's
         run = Run(variant, problem("iso", workers, seed=0, d=SIZE), rounds=1)
         run.check(run.ranks)

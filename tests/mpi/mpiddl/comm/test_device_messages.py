@@ -113,9 +113,15 @@ def test_mpich_is_not_asked_with_the_function_that_may_abort(monkeypatch, suppor
 
 
 @pytest.mark.enough(2)
-@pytest.mark.parametrize("dtype", [np.int32, np.float16])
-def test_the_remedy_for_a_wrong_dtype_works_on_a_device(comm, dtype):
-    x = FakeDevice().array([1, 2], dtype)
+def test_integers_and_extremes_on_a_device(comm):
+    x = FakeDevice().array([100, comm.rank], np.int8)
+    for op, expected in ("sum", [100 * comm.size, comm.size - 1]), ("max", [100, comm.size - 1]):
+        assert mpiddl.allreduce(x, comm, op, "auto").get().tolist() == expected
+
+
+@pytest.mark.enough(2)
+def test_the_remedy_for_a_wrong_dtype_works_on_a_device(comm):
+    x = FakeDevice().array([1, 2], np.float16)
     with pytest.raises(BufferMismatch, match=r"pass x\.astype\(float\)"):
         mpiddl.allreduce(x, comm)
     assert mpiddl.allreduce(x.astype(float), comm, "mean").get().tolist() == [1, 2]

@@ -42,6 +42,13 @@ def test_more_steps_before_an_allreduce(comm, variant, steps, blocked_after):
     assert f"in mpiddl.allreduce() after {steps} steps" in message
 
 
+@pytest.mark.parametrize("architecture", ["ps", "allreduce"])
+def test_ending_a_round_while_the_others_are_in_an_allreduce(comm, architecture):
+    trainer = mpiddl.Trainer(np.ones(8), f"local:manual / {architecture}", comm)
+    message = error_of_rank_0(comm, trainer, lambda: comm.rank or trainer.end_round())
+    assert "rank 0 in end_round()" in message
+
+
 @pytest.mark.parametrize("call", ["save", "close"])
 def test_stopping_while_the_others_are_in_an_allreduce(comm, tmp_path, call):
     trainer = mpiddl.Trainer(np.ones(8), "bsp / ps", comm)

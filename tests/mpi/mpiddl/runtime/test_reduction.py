@@ -1,6 +1,7 @@
 """The public all-reduce: any memory layout gives the result of its C-contiguous copy."""
 
 import re
+from collections import namedtuple
 
 import numpy as np
 import pytest
@@ -44,7 +45,7 @@ def test_any_layout(comm, layout, dtype, op):
     assert np.array_equal(x, of(comm.rank))
 
 
-DTYPES = ["int32", "int64", "uint8", "bool", ">f4", ">f8", "float16", "longdouble"]
+DTYPES = ["uint64", ">i4", ">f4", ">f8", "float16", "longdouble"]
 DTYPES += ["complex64", "complex128", "object", "U3", "M8[s]"]
 
 
@@ -55,9 +56,58 @@ def test_other_dtypes_are_rejected_on_all_ranks_by_name(comm, dtype):
         mpiddl.allreduce(np.zeros(3, dtype), comm)
 
 
-def test_a_list_is_rejected(comm):
-    with pytest.raises(BufferMismatch, match="list"):
-        mpiddl.allreduce([1.0, 2.0], comm)
+@pytest.mark.enough(3)
+@pytest.mark.parametrize("collective", ["auto", "ring", "native"])
+@pytest.mark.parametrize("op", ["mean", "sum", "max", "min"])
+def test_integers_neither_wrap_nor_round(comm, op, collective):
+    ranks = np.arange(comm.size)[:, None]
+    for rows in ranks > [-1, 0], (255 - ranks).astype("u1"), ranks * [1, -1] + 2**59 + 1:
+        expected = getattr(rows if op == "mean" else rows.astype(np.int64), op)(axis=0)
+        total = mpiddl.allreduce(rows[comm.rank], comm, op, collective)
+        assert total.dtype == expected.dtype
+        assert total.tolist() == (pytest.approx(expected) if op == "mean" else expected.tolist())
+
+        out = {"counts": np.zeros_like(expected)}
+        mpiddl.allreduce({"counts": rows[comm.rank]}, comm, op, collective, out=out)
+        assert np.array_equal(out["counts"], total)
+
+
+def test_an_out_that_could_wrap_is_rejected(comm):
+    x = np.ones(2, np.int8)
+    with pytest.raises(BufferMismatch, match="dtype int64"):
+        mpiddl.allreduce(x, comm, "sum", out=x)
+
+
+@pytest.mark.enough(3)
+@pytest.mark.parametrize(("op", "name"), [("max", "max"), ("min", "min"), (MPI.MAX, "max")])
+def test_extremes_keep_a_nan_of_any_rank(comm, op, name):
+    rows = np.random.default_rng(0).normal(size=(comm.size, 20)).astype(np.float32)
+    np.fill_diagonal(rows, np.nan)
+    x = rows[comm.rank].copy()
+    assert mpiddl.allreduce(x, comm, op, "auto", out=x) is x
+    assert np.array_equal(x, getattr(rows, name)(axis=0), equal_nan=True)
+    assert mpiddl.allreduce(comm.rank, comm, op) == (comm.size - 1 if name == "max" else 0)
+
+
+@pytest.mark.enough(3)
+def test_containers_keep_their_structure(comm):
+    Pair = namedtuple("Pair", "w b")
+    x = {"layers": [Pair(np.ones(2), 1.0), (np.arange(2), [])], 7: [1, 2.0]}
+    total = mpiddl.allreduce(x, comm, "sum")
+    n = comm.size
+    expected = {"layers": [Pair(np.full(2, 1.0 * n), 1.0 * n), (np.arange(2) * n, [])]}
+    assert repr(total) == repr(expected | {7: [1.0 * n, 2.0 * n]})
+
+    out = [(np.ones(2),), np.ones(1)]
+    assert mpiddl.allreduce(out, comm, "sum", out=out) is out
+    assert out[0][0].tolist() == [n, n]
+
+
+def test_only_nested_entries_are_named_by_paths(comm):
+    flat = {"a.0": 1.0, ("a", 0): 2.0, 1: 3.0, "1": 4.0}
+    assert mpiddl.allreduce(flat, comm) == flat
+    with pytest.raises(ConfigurationError, match="path"):
+        mpiddl.allreduce({"a.0": 1.0, "a": [2.0]} if comm.rank == 0 else flat, comm)
 
 
 @pytest.mark.parametrize("all_ranks", [True, False])
@@ -70,8 +120,8 @@ def test_masked_arrays_are_rejected(comm, all_ranks):
 
 
 def test_an_unknown_op_is_rejected(comm):
-    with pytest.raises(ConfigurationError, match="'max'"):
-        mpiddl.allreduce(np.zeros(3), comm, "max")
+    with pytest.raises(ConfigurationError, match="'prod'"):
+        mpiddl.allreduce(np.zeros(3), comm, "prod")
 
 
 @pytest.mark.parametrize("collective", ["auto", "ring"])
@@ -80,7 +130,9 @@ def test_the_sum_of_mpi4py_is_a_sum(comm, collective):
     shared = mpiddl.SharedGradient(1, comm=comm)
     shared.array = 1
     assert shared.allreduce(MPI.SUM) == comm.size
-    for other in MPI.MAX, lambda a, b: a + b:
+    with pytest.raises(ConfigurationError, match="must be mean or sum"):
+        shared.allreduce(MPI.MAX)
+    for other in MPI.PROD, lambda a, b: a + b:
         with pytest.raises(ConfigurationError, match="must be mean or sum"):
             mpiddl.allreduce(np.ones(1), comm, other, collective)
 
@@ -96,7 +148,7 @@ def test_mismatched_shapes_are_rejected(comm):
     "odd",
     [
         {"x": np.zeros(3, np.float32)},
-        {"x": np.zeros(3, np.int64)},
+        {"x": np.zeros(3, np.uint64)},
         {"x": [0.0, 0.0, 0.0]},
         {"op": "sum"},
         {"collective": "auto"},
@@ -154,7 +206,8 @@ def test_cpu_tensors(comm):
     assert mpiddl.allreduce(x.sum(), comm).item() == 12
     assert mpiddl.allreduce(x, comm, "sum", "auto", out=x) is x
     assert (x == 2 * comm.size).all()
-    for bad in (x.long(), x.bfloat16(), x.to_sparse(), x.to("meta")):
+    assert torch.equal(mpiddl.allreduce(x.int(), comm, "sum"), x.long() * comm.size)
+    for bad in (x.bfloat16(), x.to_sparse(), x.to("meta")):
         with pytest.raises(BufferMismatch, match=r"pass x\."):
             mpiddl.allreduce(bad, comm)
 

@@ -158,8 +158,9 @@ def test_a_bad_dict_is_refused_on_all_ranks(comm):
         with pytest.raises(mpiddl.ConfigurationError, match="ranks disagree"):
             mpiddl.allreduce(other if comm.rank else good, comm)
     for x, out, message in [
-        (good | {"n": np.arange(2)}, None, "in the entry 'n', .* int64"),
-        ({"layer": good}, None, "flat dict"),
+        (good | {"n": np.ones(2, "f2")}, None, "in the entry 'n', .* float16"),
+        ({"layer": [None]}, None, "in the entry 'layer.0'"),
+        ([good], [good, good], "same keys"),
         (good, np.ones(2), "same keys"),
     ]:
         with pytest.raises(mpiddl.BufferMismatch, match=message):

@@ -112,6 +112,7 @@ def test_a_name_leads_to_the_theorem_of_its_own_variant(name, theorem):
         ("momentum:0.1@decay:4", "decay"),
         ("sgd:0.1@decay:4@warmup:20", "decay"),
         ("ssp:1 / allreduce / identity / whole / signs:0.1", "ssp:1"),
+        ("local:manual / ps", "covers local:manual"),
     ],
 )
 def test_a_variant_just_outside_a_theorem_gets_the_reason(name, reason):
