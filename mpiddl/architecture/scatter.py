@@ -77,17 +77,25 @@ def uses_scatter(
         return False
     if form == "scatter":
         return True
-    final: Any = compressor
-    while hasattr(final, "stage_starts"):  # a `StagedWrapper`
-        final = final.inner
+    whole = payload_bytes(compressor, _shard_shapes(compressor, shapes, slice(0, b)), b, dtype)
+    return 2 * scattered_bytes(compressor, shapes, b, dtype, n) < n * whole
 
-    def nbytes(part: slice) -> int:
-        shard_shapes = _shard_shapes(final, shapes, part)
-        specialized = final.for_shapes(shard_shapes) if shard_shapes else final
-        return int(specialized.wire_format(part.stop - part.start, dtype).nbytes)
 
-    whole = slice(0, b)
-    return 2 * sum(nbytes(shard.part) for shard in shards(whole, n, n)) < n * nbytes(whole)
+def payload_bytes(compressor: Any, shapes: Shapes, b: int, dtype: Any) -> int:
+    """Return the most bytes of a payload for `b` entries, after any warm-up; `shapes` may be ()."""
+    while hasattr(compressor, "stage_starts"):  # a `StagedWrapper`
+        compressor = compressor.inner
+    specialized = compressor.for_shapes(shapes) if shapes else compressor
+    return int(specialized.wire_format(b, dtype).nbytes)
+
+
+def scattered_bytes(compressor: Compressor, shapes: Shapes, b: int, dtype: Any, n: int) -> int:
+    """Return the `payload_bytes` of all `n` shards of a bucket together."""
+    total = 0
+    for shard in shards(slice(0, b), n, n):
+        shard_shapes = _shard_shapes(compressor, shapes, shard.part)
+        total += payload_bytes(compressor, shard_shapes, shard.part.stop - shard.part.start, dtype)
+    return total
 
 
 def nested_compressors(compressor: Any) -> Iterator[Any]:

@@ -101,6 +101,12 @@ class Server:
     def limits_changed(self) -> None:
         """Stop waiting for the workers that have reached their limit of rounds."""
 
+    def apply_held_pushes(self) -> None:
+        """Apply the pushes that have been answered but not applied; no further one will come."""
+
+    def drop_held_pushes(self) -> None:
+        """Forget those pushes, as when another model is loaded."""
+
     def restart(self) -> None:
         """Set the shard, and the references of the channels that carry models, to `synced_x`."""
         self.x[...] = self.context.bucket.synced_x[self.shard.part]

@@ -3,6 +3,7 @@
 import runpy
 import sys
 import time
+import warnings
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
@@ -82,7 +83,9 @@ class Runner:
     def run_library(self, rounds: int, variant: mpiddl.Variant | None = None) -> Array:
         """Return the workers' models (workers, d) from the variant, or from another one."""
         job = mpiddl.Run(variant or self.variant, self.problem, rounds, curve=False)
-        return self._gather(mpiddl.run(job, self.comm).x)
+        # Advice on traffic would concern the grader's small model, and not the user's program.
+        with warnings.catch_warnings(action="ignore", category=mpiddl.TrafficWarning):
+            return self._gather(mpiddl.run(job, self.comm).x)
 
     def run_program(self, rounds: int, lr: float, negated_worker: int | None = None) -> Outcome:
         """Load the program and call its `train` on every rank. One may get negated gradients."""

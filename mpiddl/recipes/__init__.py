@@ -17,7 +17,8 @@ Differences from the paper are documented in the modules of the variant's compon
 
 Every recipe also takes `compressor` and `reduce` (overrides.py). With ``allreduce``, messages that
 cannot be summed are all-gathered, which keeps only 2 / n of their saving on n workers.
-``reduce=scatter`` keeps nearly all of it, and compresses the mean again.
+``reduce=scatter`` keeps nearly all of it, and compresses the mean again. A recipe with servers
+takes `servers`.
 
 Reading order: uncompressed.py, scheduled.py, delayed.py, parameter_server.py, decentralized.py,
 compressed.py, sparse.py, error_feedback.py, global_sparse.py, low_rank.py, signs.py, ladder.py.

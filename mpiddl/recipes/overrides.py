@@ -23,7 +23,7 @@ from mpiddl.variant import Variant, default_optimizers, refuse_implied_local_ada
 type Recipe = Callable[..., Variant]
 
 # Besides `compressor` and `reduce`, these are the options that warnings advise.
-ARCHITECTURE_OPTIONS = {"reduce": str, "gamma": float, "down": str, "group": int}
+ARCHITECTURE_OPTIONS = {"reduce": str, "gamma": float, "down": str, "group": int, "servers": int}
 QUANTIZER_OPTIONS = {"levels": int, "bucket": int}
 OVERRIDES = {"compressor": str, **ARCHITECTURE_OPTIONS, **QUANTIZER_OPTIONS}
 
@@ -147,7 +147,7 @@ def _downlink(former: str, text: str) -> str:
 
 def _with_option(name: str, part: Any, option: str, value: object) -> Any:
     """Return `part` with an option set: its own, or else that of the compressor within it."""
-    if hasattr(part, option):
+    if option in vars(part):  # not the class's constant, such as an all-reduce's 0 servers
         return replace(part, **{option: value})
     for field in ("compressor", "inner"):
         if nested := getattr(part, field, None):

@@ -75,7 +75,8 @@ def warn_at_users_line(message: str | Warning) -> None:
     """Warn, and attribute it to the nearest caller outside the package."""
     level = 1
     frame = sys._getframe()
-    while frame.f_back and frame.f_globals.get("__name__", "").startswith(LIBRARY_PREFIXES):
+    skipped = (*LIBRARY_PREFIXES, "contextlib")  # whose decorators wrap some of our functions
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith(skipped):
         frame = frame.f_back
         level += 1
     warnings.warn(message, stacklevel=level)

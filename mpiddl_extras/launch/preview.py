@@ -63,8 +63,10 @@ class Preview:
         return traffic.sent.bytes + native + self.rounds.exact_bytes + self.rounds.bitmap_bytes
 
     def _has_work_to_flush(self) -> bool:
-        """Return whether this rank has steps or a load to send, or may have rounds to apply."""
+        """Return whether this rank has steps or a load to send, or may have updates to apply."""
         if self.core.local_step or self._has_uncounted_step or self.rounds.history.marks.loaded:
+            return True
+        if self.core.servers_hold_pushes:
             return True
         kinds = {type(bucket.unwrapped_exchange) for bucket in self.core.buckets}
         return any(getattr(kind, "flush", None) is not Exchange.flush for kind in kinds)
@@ -93,6 +95,8 @@ class Preview:
             yield from catch_up(core, outdated_workers(core, self.rounds.coordinator.rounds))
             yield from average_over_workers(core)
         elif architecture.has_servers and core.variant.timing_dependent:
+            for server in core.local_servers:
+                server.apply_held_pushes()
             yield from core.read_servers(core.replica.x)
 
 

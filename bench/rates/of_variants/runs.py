@@ -36,7 +36,7 @@ class Outcome(NamedTuple):
 
     errors: Array | None  # see `HardProblem.mean_errors`; None if the run diverged
     lead: int  # in steps
-    warnings: dict[str, str]  # by the line that gave each, since their numbers vary between runs
+    warnings: dict[str, str]  # by the class and line of each, since their numbers vary between runs
 
 
 def library_run(trial: Trial) -> Run:
@@ -84,7 +84,7 @@ def run_trial(trial: Trial) -> Outcome:
             raise ConfigurationError(f"{where} cannot be measured: {error}") from None
 
     texts = {
-        f"{one.filename}:{one.lineno}": f"on {trial.workers} workers, {one.message}"
+        f"{one.category}:{one.filename}:{one.lineno}": f"on {trial.workers} workers, {one.message}"
         for one in caught
     }
     return Outcome(errors, problem.lead, texts)

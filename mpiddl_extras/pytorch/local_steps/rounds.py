@@ -188,12 +188,15 @@ class Rounds:
         self.set_aside.release_swaps({layer for loaded, _, _ in rows for layer in loaded})
         self.set_aside.publish()
 
-    def restart(self, with_moments: bool = True) -> Task[None]:
+    def restart(self, with_moments: bool = True, is_load: bool = True) -> Task[None]:
         """Continue from the mean of the workers' x; collective, with no message in flight."""
         yield from self._average(slice(None))
         residuals.clear_all(self.core, with_moments)
         for bucket in self.core.buckets:
             bucket.exchange.restart()
+        if is_load:  # after another write, the held updates still belong to this model
+            for server in self.core.local_servers:
+                server.drop_held_pushes()
         self.history.clear_marks()
         yield from barrier(self.core)
 
@@ -281,7 +284,7 @@ class Rounds:
         rows = yield from run_on_all_ranks(self.comm, lambda: own)
         writers, loaders = zip(*rows[: self.core.workers], strict=True)
         if (all(writers) or any(loaders)) and not self.algorithm.averages_exactly:
-            yield from self.restart()
+            yield from self.restart(is_load=any(loaders))
 
     # Synchronous all-reduce
 

@@ -122,6 +122,7 @@ TOTALS = {
     "bsp / ps:servers=1,backup=1 / identity": backup_cost,
     "local:2 / easgd:servers=2 / identity": to_servers(2, PLAIN, PLAIN),
     "asp / dc_asgd:servers=1 / identity": to_servers(1, PLAIN, PLAIN),
+    "asp / buffered:4,servers=2 / fp16": to_servers(2, FP16, PLAIN),
     "asp / staleness_aware:servers=2 / fp16": to_servers(2, FP16, PLAIN),
     "bsp / gossip:ring / identity": lambda n, _: clocks(gossip(2), n),
     "bsp / gossip:star / diff+sign": to_neighbours("gossip", "star", SIGN),

@@ -38,6 +38,7 @@ MOVE_THE_MEAN = [
     "bsp / ps:backup=1",
     "asp / dc_asgd:0.1",
     "asp / staleness_aware",
+    "asp / buffered:2",
     "ssp:2 / gossip:ring",
     "asp / gossip:ring",
     "bsp / easgd",

@@ -24,6 +24,7 @@ LINES = {  # (variant, optimizers): the sorted round indices of all steps
     ("ssp:1 / ps:servers=1", "none>sgd:0.5"): EACH,
     ("asp / staleness_aware:servers=1", "none>sgd:0.5"): EACH,
     ("asp / dc_asgd:servers=1", "none>sgd:0.5"): EACH,
+    ("asp / buffered:2,servers=1", "none>sgd:0.5"): [*EACH[1::2], CLOCKS - 1],  # and on closing
     ("bsp / easgd:servers=1", "sgd:0.1>sgd:0.5"): range(CLOCKS),
     ("asp / easgd:servers=1", "sgd:0.1>sgd:0.5"): EACH,
     ("bsp / gossip:ring", "sgd:0.1>sgd:0.5"): EACH,

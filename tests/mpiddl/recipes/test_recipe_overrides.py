@@ -49,6 +49,15 @@ def test_every_recipe_takes_a_compressor_and_its_architectures_reduction():
             assert recipes[name](reduce="auto").architecture.reduce == "auto"
 
 
+@pytest.mark.parametrize("name", list(recipes))
+def test_a_recipe_takes_a_number_of_servers_only_if_it_has_servers(name):
+    if recipes[name]().architecture.has_servers:
+        assert recipes.parse(f"{name}:servers=1").architecture.servers == 1
+    else:
+        with pytest.raises(ConfigurationError, match="servers"):
+            recipes.parse(f"{name}:servers=1")
+
+
 @pytest.mark.slow
 def test_every_setting_that_a_docstring_names_is_accepted():
     objective = problem("digits_mlp", workers=4)
@@ -69,6 +78,7 @@ def test_every_setting_that_a_docstring_names_is_accepted():
     [
         ("fedavg:reduce=scatter", "fedavg uses ps, which has no option reduce"),
         ("mem_sgd:reduce=scater", "reduce must be gather, scatter, auto or sum"),
+        ("mem_sgd:servers=1", "no option servers"),
         ("mem_sgd:bucket=8", "topk:0.1, which has no option bucket"),
         ("mem_sgd:ratio=0.5,compressor=sampled", "ratio=0.5 has no effect"),
         ("mem_sgd:compressor=topq", "unknown compressor"),

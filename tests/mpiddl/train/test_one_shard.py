@@ -1,5 +1,6 @@
 """Synchronous servers are simulated as one shard, with the results of the run with all messages."""
 
+import pickle
 import sys
 from dataclasses import replace
 
@@ -7,8 +8,12 @@ import numpy as np
 import pytest
 
 import mpiddl
+from mpiddl.layout import Layout
 from mpiddl.optim import optimizers
+from mpiddl.problems import Event
+from mpiddl.problems.placement import OnDevice
 from mpiddl.train import one_shard
+from tests.fake_device import FakeDevice
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore")]
 
@@ -120,9 +125,74 @@ def test_workers_that_share_a_generator_get_the_numbers_of_the_run_with_all_mess
     assert with_shared_generator() == with_shared_generator(trace=[])
 
 
-def calls_per_step(variant, workers, **options):
+class Targets:
+    """A user's problem, in which each worker is drawn to a point of its own."""
+
+    name, seed, dtype, options, optimum = "targets", 0, np.float64, frozendict(), None
+    layout = Layout(("w", "b"), ((300,), (7,)))
+
+    def __init__(self, workers):
+        self.workers = workers
+        self.targets = np.random.default_rng(0).normal(size=(workers, self.layout.size))
+
+    def start(self):
+        return np.zeros(self.layout.size)
+
+    def batch(self, worker, step):
+        return self.targets[worker] / (1 + step)
+
+    def gradient(self, x, batch, out):
+        yield from ((Event.PARAMS_NEEDED, layer) for layer in (0, 1))
+        out[...] = x - batch
+        yield from ((Event.GRAD_READY, layer) for layer in (1, 0))
+
+    def full_gradient(self, x, worker=None):
+        return x - self.targets.mean(axis=0)
+
+    def loss(self, x):
+        return np.square(x - self.targets).mean()
+
+
+@pytest.mark.parametrize("variant", ["local:2 / ps", "bsp / easgd / identity / layerwise"])
+def test_a_users_problem_is_joined_above_32_ranks_with_the_same_results(variant, joined):
+    mpiddl.simulate(mpiddl.Run(variant, Targets(32), rounds=1))
+    assert not joined
+
+    job = mpiddl.Run(variant, Targets(33), rounds=2)
+    assert not differences(job)
+    assert joined == [job]
+
+
+def test_a_problem_on_a_device_is_joined_with_the_results_of_the_host(joined):
+    job = job_of("local:2 / ps", workers=33, rounds=2)
+    on_host = mpiddl.simulate(job)[0]
+    on_device = mpiddl.simulate(replace(job, problem=OnDevice(job.problem, FakeDevice())))[0]
+    assert len(joined) == 2
+    assert np.array_equal(on_device.x.get(), on_host.x)
+    assert np.array_equal(on_device.events, on_host.events)
+
+
+def test_the_events_of_all_shards_are_listed_once_and_only_if_they_are_read(monkeypatch):
+    calls = []
+    list_events = one_shard._events_by_shard
+    job = job_of("bsp / ps")
+    stored = pickle.dumps(mpiddl.simulate(job)[0])
+    monkeypatch.setattr(
+        one_shard, "_events_by_shard", lambda *given: calls.append(1) or list_events(*given)
+    )
+
+    result = mpiddl.simulate(job)[0]
+    assert not calls
+    assert result.events is result.events
+    assert len(calls) == 1
+    monkeypatch.undo()
+    assert np.array_equal(pickle.loads(stored).events, result.events)
+
+
+def calls_per_step(variant, workers, problem=None, **options):
     """Return the calls of Python and C functions for one worker's step, with the set-up."""
     job = job_of(variant, workers, d=1000, rounds=2)
+    job = replace(job, problem=problem(workers)) if problem else job
     calls = 0
 
     def count(frame, event, argument):
@@ -141,6 +211,12 @@ def calls_per_step(variant, workers, **options):
 def test_a_step_costs_no_more_on_ten_times_the_workers(variant):
     mpiddl.simulate(job_of(variant))  # imports
     assert calls_per_step(variant, 320) < 1.5 * calls_per_step(variant, 32)
+
+
+def test_a_step_of_a_users_problem_costs_no_more_on_four_times_the_workers():
+    mpiddl.simulate(job_of("local:2 / ps"))  # imports
+    few, many = (calls_per_step("local:2 / ps", workers, Targets) for workers in (40, 160))
+    assert many < 1.3 * few
 
 
 def test_with_all_messages_a_step_costs_more_on_more_workers():

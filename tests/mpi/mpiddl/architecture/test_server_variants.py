@@ -25,6 +25,7 @@ TIMING_DEPENDENT = [
     "ssp:1,period=2 / easgd:0.5,servers=1 / diff+sign / whole",
     "asp / staleness_aware:servers=1 / identity / layerwise",
     "ssp:2 / dc_asgd:1 / identity / whole",
+    "asp:period=2 / buffered:7 / identity / layerwise",
     "asp:period=3 / ps / ef+topk:0.2 / layerwise",
 ]
 

@@ -280,6 +280,7 @@ def test_the_log_is_weighted(comm, folder):
         ("asp / pairwise:complete", "pairwise"),
         ("asp / dc_asgd", "dc_asgd"),
         ("asp / staleness_aware", "staleness_aware"),
+        ("asp / buffered:2", "buffered"),
         ("local:4 / easgd", "easgd"),
         ("local:4 / dynamic:0.1", "dynamic"),
         ("bsp / ps:backup=1", "backup"),

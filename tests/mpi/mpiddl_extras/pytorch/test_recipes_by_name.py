@@ -160,6 +160,7 @@ def test_a_name_that_lacks_a_part_of_its_recipe_is_refused():
 )
 def test_what_does_not_fit_draws_one_warning_in_the_job(comm, text, unfit, message, fit):
     with warnings.catch_warnings(record=True, action="always") as caught:
+        warnings.simplefilter("ignore", mpiddl.TrafficWarning)  # this model has short shards
         wrap(text, unfit)
         wrap(text, fit)
 

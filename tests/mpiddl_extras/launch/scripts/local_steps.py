@@ -209,6 +209,7 @@ def saved_weights(saved):
 @pytest.mark.parametrize(
     "variant",
     [SPARSE, "local:2 / gossip:path", "local:4 / ps", "asp / ps", "asp / pairwise:path"]
+    + ["asp / buffered:4"]
     + sweep(quick=[], full=["local:4 / easgd", "ssp:1,period=2", "ssp:1 / gossip:ring"]),
 )
 def test_a_save_after_the_last_step_gets_the_final_model(variant, peers, capsys):

@@ -219,6 +219,7 @@ EVERY_ARCHITECTURE = [
     "ssp:1 / ps:servers=1,down=diff+topk:0.1",
     "bsp / ps:backup=1",
     "asp / staleness_aware",
+    "asp / buffered:7",
     "local:2 / easgd / diff+topk:0.1",
     "asp / easgd",
     "local:2 / gossip:ring / diff+randk:0.5",
@@ -250,6 +251,20 @@ def test_loaded_weights_stay_if_nothing_is_learned(comm, variant):
             train(model, opt, 5)
             assert_same(model, network(seed).state_dict(), 1e-12)
     assert_same(model, network(3).state_dict(), 1e-12)
+
+
+def test_a_write_that_is_no_load_keeps_the_updates_in_a_servers_buffer(comm):
+    model, opt = start("asp / buffered:50")
+    first, *_, last = model.parameters()
+    before = last.detach().clone()
+    with opt:
+        train(model, opt, 2)
+        opt.param_groups[0]["lr"] = 0.0
+        mpiddl.allreduce(0.0)
+        with torch.no_grad():
+            first.fill_(0.1)
+        train(model, opt, 1)
+    assert (last - before).abs().max() > 1e-5
 
 
 @pytest.mark.parametrize("variant", ["local:4 / allreduce / ef+topk:0.3", "local:4 / gossip:ring"])
