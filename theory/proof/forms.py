@@ -14,7 +14,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cache, cached_property
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 
 import sympy as sp
 from sympy.printing.str import StrPrinter
@@ -46,8 +46,18 @@ class Base(NamedTuple):
         return self.name + {"deviation": "~", "whole": _STACK_MARK.get()}.get(self.part, "")
 
 
+class _Atom:
+    """A term of a form. It has no coefficient, and so no arithmetic."""
+
+    def _refuse(self, other: object = None) -> NoReturn:
+        raise TypeError(f"{self} only names a term; calculate with Form.of(term, coefficient)")
+
+    __add__ = __radd__ = __sub__ = __rsub__ = __neg__ = _refuse
+    __mul__ = __rmul__ = __truediv__ = _refuse
+
+
 @dataclass(frozen=True)
-class Inner:
+class Inner(_Atom):
     """E<left, right>, averaged over workers; non-negative if both are the same."""
 
     left: Base
@@ -63,7 +73,7 @@ class Inner:
 
 
 @dataclass(frozen=True)
-class Norm:
+class Norm(_Atom):
     """sqrt(E|base|^2)."""
 
     base: Base
@@ -74,7 +84,7 @@ class Norm:
 
 
 @dataclass(frozen=True)
-class RootMeanSquare:
+class RootMeanSquare(_Atom):
     """sqrt((1/T) sum_{t<T} E|base|^2), one number for the whole run."""
 
     base: Base
@@ -85,7 +95,7 @@ class RootMeanSquare:
 
 
 @dataclass(frozen=True)
-class Scalar:
+class Scalar(_Atom):
     """A non-negative number, such as a gap of function values."""
 
     name: str
@@ -118,6 +128,20 @@ class _Combination[Term]:
     def _hash(self) -> int:
         return hash(frozenset(self.terms.items()))
 
+    def _require_same_kind(self, other: object) -> None:
+        if not isinstance(other, type(self)):
+            self._refuse_sum(other)
+
+    def _refuse_sum(self, other: object) -> NoReturn:
+        kind = type(self).__name__
+        raise TypeError(
+            f"a sum with the {kind} {self} needs another {kind}, not {other}. "
+            "As forms, a number c is Form.of(ONE, c), a term x is Form.of(x), "
+            "and the squared norm of a vector u is norm2(u)"
+        )
+
+    __radd__ = __rsub__ = _refuse_sum
+
 
 class Vector(_Combination[Base]):
     """A formal sum of base vectors with sympy coefficients."""
@@ -147,6 +171,7 @@ class Vector(_Combination[Base]):
         return Vector({b: c for b, c in self.terms.items() if b.part == part})
 
     def __add__(self, other: Vector) -> Vector:
+        self._require_same_kind(other)
         bases = [*self.terms, *(b for b in other.terms if b not in self.terms)]
         return Vector({b: self.terms.get(b, 0) + other.terms.get(b, 0) for b in bases})
 
@@ -163,6 +188,7 @@ class Vector(_Combination[Base]):
         return -1 * self
 
     def __sub__(self, other: Vector) -> Vector:
+        self._require_same_kind(other)
         return self + (-other)
 
     def __str__(self) -> str:
@@ -194,17 +220,24 @@ class Form(_Combination[Atom]):
         return self.terms.get(atom, sp.S.Zero)
 
     def __add__(self, other: Form) -> Form:
+        self._require_same_kind(other)
         return Form.total((self, other))
 
     def __neg__(self) -> Form:
         return -1 * self
 
     def __sub__(self, other: Form) -> Form:
+        self._require_same_kind(other)
         return Form.total((self, -other))
 
     def __rmul__(self, factor: sp.Expr | int) -> Form:
         factor = exact(factor)
         return Form({a: factor * c for a, c in self.terms.items()} if factor != 0 else {})
+
+    __mul__ = __rmul__
+
+    def __truediv__(self, divisor: sp.Expr | int) -> Form:
+        return self.__rmul__(1 / exact(divisor))
 
     def without(self, *atoms: Atom) -> Form:
         """Return the form with `atoms` left out."""
