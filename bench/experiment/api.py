@@ -29,7 +29,12 @@ from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
 from mpiddl.problems.logistic import Logistic
 from mpiddl.problems.penalty import NonconvexPenalty
-from mpiddl.system.validation import MAX_SIMULATED_RANKS, require_at_most, require_number
+from mpiddl.system.validation import (
+    MAX_SIMULATED_RANKS,
+    require_at_most,
+    require_integer,
+    require_number,
+)
 from mpiddl.variant import Variant
 
 DEFAULTS: frozendict[str, Any] = frozendict(
@@ -149,7 +154,8 @@ def predict(
     workers = checked_count("workers", workers, 0, MAX_SIMULATED_RANKS)
 
     if batch is not None and batch != FULL_BATCH:
-        batch = checked_count("batch", batch, 0, MAX_BATCH)  # type: ignore[arg-type]
+        batch = require_integer("batch", batch, 1)
+        require_at_most(batch, MAX_BATCH, "rows in a batch", f"use fewer, or {FULL_BATCH!r}")
     if isinstance(sharding, str | PathLike):
         sharding = read_sharding(fspath(sharding))
     elif sharding is not None:

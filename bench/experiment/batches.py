@@ -8,6 +8,8 @@ from bench.options.values import FULL_BATCH
 from mpiddl.arrays import Array
 from mpiddl.problems.sharding import Shards
 
+MAX_FLOYD_BATCH = 32  # its work grows as the square of the batch, but it draws for all runs at once
+
 
 class Batches:
     """Draws rows (k, S, b) for k workers, and the share of each row in its batch's mean.
@@ -54,8 +56,14 @@ class Batches:
         return rows, is_real / is_real.sum(axis=-1, keepdims=True)
 
     def _distinct(self, sizes: Array, batch: int) -> Array:
-        """Return `batch` different places below each of `sizes`, by Floyd's algorithm."""
+        """Return `batch` different places below each of `sizes`."""
         places = np.empty((*sizes.shape, batch), np.intp)
+        if batch > MAX_FLOYD_BATCH:
+            for shard, size in np.ndenumerate(sizes):
+                places[shard] = self.rng.choice(size, batch, replace=False, shuffle=False)
+            return places
+
+        # Floyd's algorithm
         for k in range(batch):
             last = sizes - batch + k
             new = (self.rng.random(sizes.shape) * (last + 1)).astype(np.intp)

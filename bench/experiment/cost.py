@@ -48,7 +48,9 @@ class Cost:
 def cost_of(experiment: Experiment, gap: float, max_steps: int, progress: Progress) -> Cost:
     """Return the least cost of a `gap` within `max_steps` steps."""
     experiment = replace(experiment, logged="mean")
-    starts = round_starts(experiment, max_steps)
+    require_affordable(experiment, np.linspace(0, max_steps, POINTS))
+    algorithm = experiment.algorithm(max_steps)
+    starts = algorithm.round_starts(algorithm.rounds_for(max_steps))
 
     def gaps(lr: float, steps: float, groups: range) -> tuple[Array, Array]:
         """Return the ends of some rounds within `steps`, and the gaps (groups, points) there."""
@@ -86,13 +88,6 @@ def cost_of(experiment: Experiment, gap: float, max_steps: int, progress: Progre
     rounds = float(np.interp(needed, starts, np.arange(len(starts)), right=inf))
     sent = rounds * float(traffic.bytes) if traffic else nan
     return Cost(lr, needed, _interval(resampled), sent, resampled)
-
-
-def round_starts(experiment: Experiment, max_steps: int) -> Array:
-    """Return the steps before each round up to `max_steps`, or refuse so many."""
-    require_affordable(experiment, np.linspace(0, max_steps, POINTS))
-    algorithm = experiment.algorithm(max_steps)
-    return algorithm.round_starts(algorithm.rounds_for(max_steps))
 
 
 def _points(starts: Array, steps: float) -> Array:

@@ -37,7 +37,7 @@ USUAL_VALUES = frozendict(  # that are tried for an omitted option
     bias=CHOICES["bias"],
     ridge=(0.0, 1e-3, 1e-2, 1e-1),
     batch=(1, 8, 16, 32),
-    sampling=("replacement", "epochs", "epochs_keep_last", "distinct"),
+    sampling=CHOICES["sampling"],
     sharding=SHARDINGS,
     weighting=CHOICES["weighting"],
     start=(0.1,),
@@ -144,7 +144,7 @@ class Judge:
         """Return the best reading of a log; None if the reference diverges."""
         experiment = self._changed(changes)
         windows, runs = self._runs(changes, groups)
-        if not (runs.total <= DIVERGED * runs.total[..., 0].mean()).all():
+        if not (runs.total <= DIVERGED * runs.start).all():
             return None
 
         f_star = experiment.loss.minimum
@@ -203,7 +203,7 @@ class Judge:
     def _omitted_options(self, log: Array, fit: Fit) -> Fit | None:
         """Return a fit with other values of omitted options. They are changed one by one."""
         names = [name for name in USUAL_VALUES if name in self.omitted]
-        start = self._runs(UNCHANGED, GROUPS)[1].total[..., 0].mean()
+        start = self._runs(UNCHANGED, GROUPS)[1].start
         if self.steps[0] == 0 and np.allclose(log[:, 0], start, rtol=1e-3):
             names = [name for name in names if name != "start"]  # the first row confirms it
 
@@ -235,11 +235,11 @@ class Judge:
             return ""
         windows, runs = self._runs(UNCHANGED, GROUPS)
         early = runs.steps <= max(windows.shifts)  # the row may follow the first update
-        margin = START_TOLERANCE * (start := runs.total[..., 0].mean())
+        margin = START_TOLERANCE * runs.start
         low = runs.data[..., early].min() - margin
         if low <= (first := log[:, 0].mean()) <= runs.total[..., early].max() + margin:
             return ""
-        return f"the log starts at {first:.4g}, but this experiment at {start:.4g}"
+        return f"the log starts at {first:.4g}, but this experiment at {runs.start:.4g}"
 
     def _other_step_size(self, log: Array) -> Fit | None:
         """Return a usual slip in the step size, if the log is typical of it and would HOLD.

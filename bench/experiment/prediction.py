@@ -12,14 +12,12 @@ from bench.experiment.cost import Cost, cost_of
 from bench.experiment.description import Experiment
 from bench.experiment.judging import Finding, Judge
 from bench.experiment.runs import GROUPS, MAX_STEPS, RUNS_PER_GROUP, reference_runs
-from bench.options.arguments import (
-    checked_count,
-)
+from bench.options.arguments import checked_count
 from bench.output.status import Status
 from bench.predictions import tables
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
-from mpiddl.system.validation import require_at_most, require_number
+from mpiddl.system.validation import require_at_most, require_integer, require_number
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -106,7 +104,8 @@ class Prediction:
         one as `steps_per_count`. Further checks at the same steps reuse the reference runs.
         """
         experiment = self._with_step_size()
-        count = checked_count("steps_per_count", steps_per_count, 1, MAX_STEPS)
+        count = require_integer("steps_per_count", steps_per_count, 1)
+        require_at_most(count, MAX_STEPS, "steps for each count")
         steps = _checked_steps(count * _checked_steps(steps))
         log = np.atleast_2d(as_numbers("losses", losses))
         if log.ndim != 2 or log.shape[1] != len(steps) or not log.size:
@@ -147,7 +146,8 @@ class Prediction:
         data = experiment.loss.data
         rows, width = data.features.shape
         model = tables.LINEAR_MODEL_NAMES[data.loss]
-        lr = f", step size {experiment.lr:g}" if experiment.lr else ""
+        has_lr = experiment.lr or experiment.spec.has_optimizer
+        lr = f", step size {experiment.algorithm().optimizer.lr:g}" if has_lr else ""
 
         given: list[str] = []
         assumed: list[str] = []

@@ -47,6 +47,11 @@ class Losses(NamedTuple):
         """The loss with the penalty."""
         return self.data + self.penalty
 
+    @property
+    def start(self) -> float:
+        """The mean `total` at the first step."""
+        return float(self.total[..., 0].mean())
+
 
 def reference_runs(
     experiment: Experiment, steps: Array, groups: range, progress: Progress

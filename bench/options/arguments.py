@@ -53,7 +53,8 @@ def require_one_step_size(spec: VariantSpec, step_size: float | None) -> None:
     """Raise ConfigurationError if a variant names its optimizer, and a step size is given too."""
     if step_size and spec.has_optimizer:
         raise ConfigurationError(
-            f"{spec.text} has a step size of its own: leave out step_size or lr"
+            f"{spec.text} has a step size of its own, the first number after the optimizer's "
+            "name: put the step size there, and leave out step_size or lr"
         )
 
 

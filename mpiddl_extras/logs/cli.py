@@ -187,6 +187,10 @@ def _check(options: argparse.Namespace) -> int:
         if reason := why_unwritable(options.plot):
             raise InputError(f"--plot {reason}")
 
+    for factor in options.steps_per_count:
+        if not 0 < factor < math.inf:
+            raise InputError(f"--steps-per-count must be a finite number above 0, not {factor:g}")
+
     read = partial(_read, where=_pairs(options.where), restarts=options.restarts)
     # the run's and the baseline's; 0 if not given
     factors: list[float] = [*options.steps_per_count, 0, 0]

@@ -19,6 +19,7 @@ lazy from bench.experiment.cost import Cost
 lazy from bench.experiment.prediction import COST_STEPS, METHOD, CurveCheck, Prediction
 lazy from bench.output.numbers import size
 lazy from mpiddl_extras.logs.reading.reader import Log
+lazy from mpiddl_extras.logs.symptoms import find_blanks
 
 type Lines = list[tuple[str, str]]
 
@@ -54,7 +55,7 @@ OF_TRAINING: dict[str, dict[str, Any]] = {
     "ignore_column": {"action": "append", "metavar": "COLUMN", "help": "of the data file"},
 }
 OF_LOG: dict[str, dict[str, Any]] = {
-    "lr": {"type": number, "help": "the step size, unless the variant has one"},
+    "lr": {"type": number, "help": "of plain SGD; else in the variant, as 'bsp / momentum:LR'"},
     "logged": {"help": "whose loss: mean, rank0, shards, batches or rank0_batch"},
     "averaged": {
         "action": BooleanOptionalAction,
@@ -120,18 +121,16 @@ def check(options: Namespace, log: Log) -> tuple[Finding, CurveCheck, Lines, lis
     if is_ours and options.logged is None:
         prediction = prediction._assuming(logged="batches")
 
-    steps, losses, notes = _common_rows(log, options.steps)
+    last_step = math.inf if options.steps is None else options.steps
+    steps, losses, notes = _common_rows(log, last_step)
     count = options.steps_per_count[0] if options.steps_per_count else 1
     if count % 1 or (steps % count).any():
         count = 1
     result = prediction.check(steps // count, losses, steps_per_count=int(count))
 
     finding = Finding(Verdict[result.verdict], result.reason, result.hint)
-    if finding.verdict is Verdict.HOLDS and log.blank_from and not options.steps:
-        reason = f"values are empty from step {log.blank_from}, which is how pandas writes NaN"
-        finding = Finding(Verdict.UNDECIDED, reason, "judge the steps before it, with --steps")
-    elif finding.verdict is Verdict.HOLDS and log.objection:
-        finding = log.objection
+    if finding.verdict is Verdict.HOLDS:
+        finding = find_blanks(log, last_step) or log.objection or finding
 
     lines = [*prediction._lines(), *notices, ("predicted by", f"{METHOD}, compared in windows")]
     if result.reading:
@@ -139,7 +138,7 @@ def check(options: Namespace, log: Log) -> tuple[Finding, CurveCheck, Lines, lis
     return finding, result, lines, [*log.notices, *notes, *result.notes]
 
 
-def _common_rows(log: Log, last: int | None) -> tuple[Any, Any, list[str]]:
+def _common_rows(log: Log, last_step: float) -> tuple[Any, Any, list[str]]:
     """Return the steps that all runs have logged, their losses (runs, steps), and notes."""
     runs = log.columns.get("loss")
     if not runs or log.held_out:
@@ -148,14 +147,16 @@ def _common_rows(log: Log, last: int | None) -> tuple[Any, Any, list[str]]:
         raise InputError(
             f"the log counts {log.unit}s. Give each worker's steps in one: --steps-per-count N"
         )
-    if last is not None and last < 1:
+    if last_step < 1:
         raise InputError("--steps must be at least 1")
 
-    last_step = math.inf if last is None else last
     steps = reduce(np.intersect1d, [run.steps[run.steps <= last_step] for run in runs])
     steps = steps[np.isclose(steps, steps.round(), rtol=0, atol=1e-6)]
     if not steps.size:
-        raise InputError("the runs have no whole step in common. Check them one by one")
+        raise InputError(
+            "no whole step is logged by every run. Check them one by one, or correct --steps or "
+            "--steps-per-count"
+        )
     losses = np.array([run.values[run.steps.searchsorted(steps)] for run in runs])
 
     # A run that diverges may do so after the others' last row, or between two of them.

@@ -167,11 +167,18 @@ def descent_shortfall(log: Log, step_size: float | None) -> str | None:
     return None
 
 
+def find_blanks(log: Log, last_step: float = np.inf) -> Finding | None:
+    """Find values that are left empty up to `last_step`, which rule out a pass."""
+    if log.blank_from is None or log.blank_from > last_step:
+        return None
+    reason = f"values are empty from step {log.blank_from}, which is how pandas writes NaN"
+    return Finding(Verdict.UNDECIDED, reason, "write nan there, or remove those rows")
+
+
 def find_bad_values(log: Log) -> Finding | None:
     """Find blank or unplaced values, diverging workers or a late rise, which rule out a pass."""
-    if log.blank_from is not None:
-        reason = f"values are empty from step {log.blank_from}, which is how pandas writes NaN"
-        return Finding(Verdict.UNDECIDED, reason, "write nan there, or remove those rows")
+    if blanks := find_blanks(log):
+        return blanks
 
     # consensus2 is the models' mean squared distance from their mean. Average it by fifths.
     # Workers that share a model cannot drift apart: their probes differ since it moves.

@@ -2,6 +2,7 @@
 
 import math
 from functools import cache
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -126,6 +127,16 @@ def test_batches_have_the_rows_that_their_sampling_names(sampling):
         assert len({*large[0], *large[1]}) == 8
     if sampling == "epochs_keep_last":
         assert sorted(np.concatenate(large)) == [*range(10)]
+
+
+def test_a_large_distinct_batch_takes_one_draw_for_each_shard():
+    split = sharding.given(500, 2, [[*range(400)], [*range(400, 500)]])
+    rng = Mock(wraps=np.random.default_rng(0))
+    rows, shares = Batches([split], 200, "distinct", rng).draw(np.arange(2), np.zeros(2, int))
+    assert len(rng.method_calls) == 2
+    assert len({*rows[0, 0]}) == 200
+    assert rows[0, 0].mean() == pytest.approx(200, abs=20)
+    assert sorted(rows[1, 0][shares[1, 0] > 0]) == [*range(400, 500)]
 
 
 @pytest.mark.parametrize(("factor", "words"), [(1 / WORKERS, "divided by 4"), (WORKERS, "times 4")])

@@ -79,6 +79,21 @@ def test_a_divergence_after_the_other_runs_end_is_seen(theory):
     assert theory(f"{CHECK} --no-plot --steps 40")[0] == 0
 
 
+@pytest.mark.parametrize("option", ["", "--steps 60"])
+def test_empty_values_rule_out_a_pass(theory, option):
+    write_log([[*runs(1)[0][:-8], *[""] * 8]])
+    code, out, _ = theory(f"{CHECK} --no-plot {option}")
+    assert code == 3
+    assert "write nan" in out
+
+
+def test_the_number_after_an_optimizer_is_shown_as_its_step_size(theory):
+    line = CHECK.replace("local:2", "'local:2 / momentum:0.9'")
+    assert "first number" in theory(line)[2]
+    out = theory(f"{line.replace('--lr 0.2', '')} --no-plot --steps 4")[1]
+    assert "workers, step size 0.9\n" in out
+
+
 def test_rounds_need_their_length(theory):
     write_log(runs(3)[:, 1:], range(32), "seed,round,loss")
     code, _, error = theory(CHECK)
@@ -133,6 +148,9 @@ def test_a_check_by_a_theorem_points_to_the_prediction(theory):
         (f"{CHECK} --sharding none.json", "none.json"),
         (f"{CHECK} --problem none.csv", "none.csv"),
         (f"{CHECK} --steps-per-count 1000", "limit"),
+        (f"{CHECK} --steps-per-count 0", "above 0"),
+        (f"{CHECK} --steps-per-count nan", "above 0"),
+        (f"{CHECK} --batch 100000", "rows"),
         (f"ask {EXPERIMENT}", "--epsilon"),
         (f"ask {EXPERIMENT} --epsilon 10", "already"),
         (f"ask bsp-convex {EXPERIMENT} --epsilon 0.1", "THEOREM"),
