@@ -1,17 +1,22 @@
 """A refusal names a remedy, and the remedy works."""
 
 import operator
+from annotationlib import Format, get_annotations
+from dataclasses import replace
 
 import pytest
 import sympy as sp
 
+from theory.catalogue import THEOREMS
 from theory.catalogue.shared.lemmas import F_NEXT, NOISE, F, descent, sq
 from theory.common.positivity import Domain
 from theory.proof.axioms import AXIOMS
 from theory.proof.derivation import Proof, ProofError
 from theory.proof.forms import ONE, Form, Norm, RootMeanSquare, Vector, norm2
 from theory.proof.rules import telescope
+from theory.statement import Assumption
 from theory.symbols import Delta, L, T, gam, n, sigma2
+from theory.verify.check import check
 
 g = Vector.mean("g")
 
@@ -41,6 +46,31 @@ def test_wrong_arguments_show_the_axiom_and_how_to_write_its_arguments(name):
     with pytest.raises(ProofError, match="Scalar") as refusal:
         Proof(Domain()).axiom(name, *[g] * 30)
     assert AXIOMS[name].text in str(refusal.value)
+
+
+@pytest.mark.parametrize("name", AXIOMS)
+def test_a_vector_in_the_wrong_place_shows_the_arguments(name):
+    kinds = get_annotations(AXIOMS[name].terms, format=Format.STRING)
+    right = [{"Vector": g, "Scalar": F, "sp.Expr": gam}[kinds[x]] for x in kinds if x != "return"]
+    for place, argument in enumerate(right):
+        wrong = [*right[:place], F if argument is g else g, *right[place + 1 :]]
+        with pytest.raises(ProofError, match="arguments"):
+            Proof(Domain()).axiom(name, *wrong)
+
+
+def test_an_unknown_axiom_states_the_nearest_ones():
+    with pytest.raises(ProofError, match=r"axioms\.functions") as refusal:
+        Proof(Domain()).axiom("convexity")
+    assert AXIOMS["convex_gap"].text in str(refusal.value)
+
+
+@pytest.mark.slow
+def test_missing_and_unused_assumptions_are_told_apart():
+    theorem = THEOREMS["bsp-nonconvex"]
+    assumes = theorem.assumes ^ {Assumption.SMOOTH, Assumption.CONVEX}
+    report = check(replace(theorem, assumes=assumes), mutants=False, search=None, lines=None)
+    assert any("not assumed: SMOOTH" in failure for failure in report.failures)
+    assert any("not used: CONVEX" in failure for failure in report.failures)
 
 
 @pytest.mark.parametrize("operation", [operator.add, operator.sub])
