@@ -143,6 +143,12 @@ class Experiment:
     def run(self, steps: int, seed: int = 0) -> Run:
         """Return the library's run on a blank problem of this size, for its messages and timing."""
         variant = self.spec.variant(None if self.spec.has_optimizer else TRIAL_STEP_SIZE)
+        if variant.has_manual_rounds:
+            raise ConfigurationError(
+                f"{variant.sync} cannot be predicted, since the script decides who takes how many "
+                "steps: if all workers take equally many, give that period, as in local:4"
+            )
+
         rows = np.zeros((1, self.loss.model.d + 1))
         blank = LeastSquares("blank", self.workers, seed, rows, batch=1)
         rounds = rounds_in(variant.sync, steps) + 1

@@ -304,3 +304,8 @@ def test_a_bad_question_is_refused(call, word):
 def test_it_needs_no_extras(monkeypatch):
     monkeypatch.setattr(extras, "are_installed", lambda: False)
     assert mpiddl.__getattr__("predict")("bsp", workers=2).f_star > 0
+
+
+def test_rounds_that_the_script_ends_are_refused():
+    with pytest.raises(mpiddl.ConfigurationError, match="local:manual"):
+        predict("local:manual")

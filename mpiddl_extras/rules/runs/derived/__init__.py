@@ -108,7 +108,8 @@ def derived_rule(name: str, workers: int = WORKERS, shapes: Shapes = SHAPES) -> 
         if max(differences(function, trained, workers)) > TOLERANCE:
             raise NoRuleError(f"the rule of its parts differs from a simulation of {variant}")
     except NoRuleError as error:
-        raise NoRuleError(error.reason + _advice(variant, workers, shapes), name) from None
+        reason = error.reason + _advice(variant, workers, shapes)
+        raise NoRuleError(reason, name, can_sweep=not variant.has_manual_rounds) from None
 
     return DerivedRule(
         variant=variant,

@@ -10,14 +10,18 @@ from mpiddl.errors import ConfigurationError
 class NoRuleError(ConfigurationError):
     """No rule is derived for a variant. The `reason` names the part or the option."""
 
-    def __init__(self, reason: str, name: str = "the variant") -> None:
-        super().__init__(reason, name)
+    def __init__(self, reason: str, name: str = "the variant", can_sweep: bool = True) -> None:
+        super().__init__(reason, name, can_sweep)
         self.reason = reason
         self.name = name
+        self.can_sweep = can_sweep
 
     def __str__(self) -> str:
+        refusal = f"{self.name} has no rule: {self.reason}"
+        if not self.can_sweep:
+            return refusal
         return (
-            f"{self.name} has no rule: {self.reason}. To measure the variant as it is, "
+            f"{refusal}. To measure the variant as it is, "
             f"use `python -m mpiddl bench sweep --variant {shlex.quote(self.name)}`"
         )
 

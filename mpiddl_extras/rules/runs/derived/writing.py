@@ -43,7 +43,10 @@ class RuleWriter:
         if variant.timing_dependent:
             raise NoRuleError(f"{variant.sync} / {variant.architecture} depends on timing")
         if variant.has_manual_rounds:
-            raise NoRuleError(f"under {variant.sync}, the script decides who takes how many steps")
+            raise NoRuleError(
+                f"under {variant.sync}, the script decides who takes how many steps. Use a period, "
+                "as in local:4, or the rule fedavg for sampled clients"
+            )
         self.graph = ""  # as `worker.mix` takes it
         self.dimension: int | None = None  # if a constant of the rule depends on it
         self._variant = variant

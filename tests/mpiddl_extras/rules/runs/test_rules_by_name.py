@@ -127,6 +127,12 @@ def test_advice_on_a_part_keeps_the_algorithm(name, flag, advised):
     assert variant_of(str(error.value).split("'")[1])[0] == mpiddl.Variant.parse(advised)
 
 
+def test_manual_rounds_are_not_sent_to_the_sweep_that_refuses_them():
+    with pytest.raises(NoRuleError, match="fedavg") as error:
+        mpiddl.prove_rule("local:manual / ps")
+    assert "sweep" not in str(error.value)
+
+
 def test_an_advised_command_has_the_whole_name():
     with pytest.raises(NoRuleError, match="--variant 'asp / ps'`"):
         mpiddl.prove_rule("asp / ps")
