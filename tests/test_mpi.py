@@ -27,6 +27,7 @@ RECIPES = "tests/mpi/mpiddl_extras/pytorch/test_recipes_by_name.py"
 TWO_RANKS = [  # these have tests that are skipped on more ranks
     "tests/mpi/mpiddl/comm/test_device_messages.py",
     "tests/mpi/mpiddl/checkpoint/test_load_memory.py",
+    "tests/mpi/mpiddl/runtime/test_nested.py",
     "tests/mpi/mpiddl/test_trainer_assignments.py",
 ]
 QUICK = [
