@@ -562,7 +562,7 @@ def test_every_rule_of_the_survey_has_its_formulas():
 def test_a_bound_that_is_too_small_fails(monkeypatch, rule, name, field, symbol, factor, message):
     monkeypatch.setattr(quadratics, "THEOREMS_OF", {rule: (name,)})
     assert quadratics.failures(rule) == []
-    changed = sp.sympify(getattr(THEOREMS[name], field)).subs(symbol, factor * symbol)
+    changed = sp.sympify(getattr(THEOREMS[name], field)).subs(symbol, sp.nsimplify(factor) * symbol)
     monkeypatch.setitem(THEOREMS, name, replace(THEOREMS[name], **{field: changed}))
     assert message in "; ".join(quadratics.failures(rule))
 

@@ -120,8 +120,8 @@ def test_a_random_variant_is_equal_to_its_rule_or_refused(seed):
 @pytest.mark.parametrize(
     ("name", "right", "wrong"),
     [
-        ("d_psgd:0.02", 'state.x, "ring") - update', 'state.x - update, "ring")'),
-        ("slowmo:0.02", "beta=0.5", "beta=0.50001"),
+        ("recipe:d_psgd:0.02", 'state.x, "ring") - update', 'state.x - update, "ring")'),
+        ("recipe:slowmo:0.02", "beta=0.5", "beta=0.50001"),
         ("bsp / ef+qsgd:2 / sgd:0.02", "scale * ", ""),
         ("post_local:2,after=20 / sgd:0.02", "period=2", "period=1"),
         ("bsp / after:20*sign / sgd:0.02", '"after:20*sign"', '"identity"'),
