@@ -156,13 +156,15 @@ DETERMINISTIC = [
 
 
 @pytest.mark.parametrize(("variant", "outer"), DETERMINISTIC)
-def test_a_variant_equals_distributed_optimizer(variant, outer, capsys):
+def test_a_variant_equals_distributed_optimizer(variant, outer, capsys, monkeypatch):
     def script():
         model = DDP(network().float())
         loop(model, adam(model))
         return model
 
-    expected, opt = seeded(with_optimizer)(variant, outer)
+    with monkeypatch.context() as patch:  # keep each worker's own model: its mean rounds otherwise
+        patch.setattr("mpiddl.runtime.session.Session._average_models", lambda self: ())
+        expected, opt = seeded(with_optimizer)(variant, outer)
     found = call(seeded(script), *options(variant, outer))
     if "gossip" in variant:  # launch ends with the mean
         for parameter in expected.parameters():
