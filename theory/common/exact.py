@@ -19,6 +19,7 @@ class InexactNumber(ValueError):
 def exact(expression: sp.Basic | float) -> sp.Basic:
     """Replace each float by the short fraction or decimal that rounds to it; refuse any other.
 
+    >>> from theory.common.exact import exact
     >>> exact(1 / 3), exact(0.1), exact(0.333)
     (1/3, 1/10, 333/1000)
     """
