@@ -14,6 +14,7 @@ from typing import Any, BinaryIO, cast
 from mpiddl.errors import CheckpointError
 
 SHORTAGES = errno.EMFILE, errno.ENFILE, errno.ENOMEM
+BUFFER_BYTES = 4096  # for each rank's file; Python's default is 128 KiB
 
 
 class DamagedCheckpoint(CheckpointError):
@@ -22,7 +23,7 @@ class DamagedCheckpoint(CheckpointError):
 
 def open_one_of_many(path: Path) -> BinaryIO:
     """Open `path` for reading, however many files have been opened in this way."""
-    file = open(path, "rb")
+    file = open(path, "rb", BUFFER_BYTES)
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     if limit == resource.RLIM_INFINITY or file.fileno() < limit // 2:  # the lowest free number
         return file

@@ -31,7 +31,7 @@ BY_NAME = {method.name: method for method in METHODS}
 def functions_in(code):
     """Yield the code of a module's functions and methods."""
     for constant in code.co_consts:
-        if isinstance(constant, CodeType):
+        if isinstance(constant, CodeType) and constant.co_name != "__annotate__":
             is_function = constant.co_flags & inspect.CO_OPTIMIZED
             yield from [constant] if is_function else functions_in(constant)
 

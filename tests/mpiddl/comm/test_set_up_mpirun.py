@@ -63,7 +63,7 @@ def test_a_release_that_does_not_state_its_version_ends_the_job():
 )
 def test_the_waits_of_set_up_obey_the_timeout(late, start, tmp_path):
     program = f"""
-def stall(*_):
+def stall(*_, **__):
     start_timeouts()
     time.sleep(3600)
 limits = dict(warn_after=0.1, timeout=0.5)

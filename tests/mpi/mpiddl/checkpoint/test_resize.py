@@ -85,6 +85,7 @@ def test_run_refuses_the_checkpoint_of_other_layers(comm, folder, monkeypatch, s
     with monkeypatch.context() as patch:
         if not stores_layers:
             patch.setattr("mpiddl.train.resume.digests", as_released)
+            patch.setattr("mpiddl.checkpoint.folder.VERSION", 1)
         expected = run(Tanh())
     if stores_layers:
         with pytest.raises(CheckpointError, match="hash of the layers"):

@@ -78,7 +78,7 @@ class Training:
 
 
 def distance_from_simulator(comm, name, text=None):
-    """Return the largest difference in any weight of any worker."""
+    """Return the largest difference in any weight between a worker and the simulator's mean."""
     variant = recipes[name]()
     rounds = 0
     steps = 0
@@ -90,7 +90,8 @@ def distance_from_simulator(comm, name, text=None):
     distance = 0.0
     if comm.rank == 0:
         results = mpiddl.simulate(mpiddl.Run(variant, digits(comm.size), rounds, curve=False))
-        distance = np.abs(np.array(trained) - [result.x for result in results]).max()
+        mean = np.mean([result.x for result in results], axis=0)  # which `close` gives
+        distance = np.abs(np.array(trained) - mean).max()
     return comm.allgather(distance)[0]
 
 
