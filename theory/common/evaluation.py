@@ -52,9 +52,15 @@ class PreciseExpression(CompiledExpression):
 
     _module = "mpmath"
 
+    def __init__(self, name: str, expression: sp.Basic) -> None:
+        super().__init__(name, expression)
+        limits = [limit for total in expression.atoms(sp.Sum) for limit in total.limits]
+        self._in_limits = {str(x) for limit in limits for x in limit.free_symbols}
+
     def __call__(self, values: Mapping[str, float]) -> float:
         """Return the value; raise ValueError if a symbol has no value."""
         exact = {x: _number(values[x]) for x in self.symbol_names if x in values}
+        exact |= {x: int(exact[x]) for x in self._in_limits & exact.keys() if exact[x] % 1 == 0}
         with mpmath.workdps(50):
             return float(super().__call__(exact))
 

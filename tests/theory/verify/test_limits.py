@@ -44,6 +44,11 @@ def number(theorem, substitution):
     return theorem.at(**POINT | moved)
 
 
+def test_the_limit_of_a_sum_may_be_a_whole_float():
+    theorem = THEOREMS["local-sgd-nonconvex"]
+    assert theorem.at(**POINT | {"H": 3.0}) == theorem.at(**POINT)
+
+
 def both_bounds(theorem, limit):
     """Return the bound at POINT after the limit, and that of the limit's target."""
     target = limit.substitution if limit.target_values is None else limit.target_values
