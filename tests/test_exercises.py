@@ -61,7 +61,7 @@ def test_2_equal_data_remove_the_drift(tmp_path):
 
 
 def test_2_weights_reach_the_least_loss_of_unequal_clients():
-    (program,) = (block for block in blocks(lesson(2), "python") if "weight=" in block)
+    (program,) = (block for block in blocks(lesson(2), "python") if "weight=1" in block)
     jobs = [launch(2, ["-c", code]) for code in (program, program.replace(*edit_of(2)))]
     losses = [job.out.split()[-1] for job in jobs]
     assert losses == ["0.25", "0.09"]
