@@ -141,13 +141,21 @@ def test_a_sign_that_fails_on_the_boundary_is_not_proved(conditions, value, stri
         ([gam * L * sp.Max(2, tau) <= 1], 1 - gam * L),
         ([mom <= 0.9], 1 - 1.1 * mom),
         ([gam <= sp.Min(1 / (2 * L), n / (2 * L * omega))], 2 - gam * L * (1 + omega / n)),
-        ([gam * L + (gam * L) ** 2 * H * (H - 1) <= 1], 2 - gam * L),
+        ([gam * L + (gam * L) ** 2 * H * (H - 1) <= 1, gam * L <= 1], 2 - gam * L),
         ([gam * L * taumax <= tauavg], 1 + taumax - gam * L * taumax),
     ],
 )
 def test_a_textbook_condition_gives_its_sign(conditions, value):
     assert Domain(conditions).nonnegative(value)
     assert Domain(conditions).nonnegative(value, strict=True)
+
+
+def test_a_condition_that_is_quadratic_in_the_step_size_is_used_exactly_and_named():
+    condition = gam * L + (gam * L) ** 2 * H * (H - 1) <= 1
+    domain = Domain([condition])
+    assert domain.nonnegative(2 * (condition.gts - condition.lts))
+    assert not domain.nonnegative(2 - gam * L)
+    assert domain.unsolved_conditions() == [condition]
 
 
 @pytest.mark.parametrize(
