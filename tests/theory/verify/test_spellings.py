@@ -57,7 +57,7 @@ def algebra(theorem):
         (gam <= 1 / (L * T**0.5),),
         (gam <= sp.Min(1 / L, 1 / sp.sqrt(T)),),
         (gam <= 1 / sp.Max(L, 1),),
-        (gam * L + (gam * L) ** 2 * H * (H - 1) <= 1,),
+        (gam * L + (gam * L) ** 2 * H * (H - 1) <= 1, gam * L <= 1),
         (gam * L <= 1, 2 * gam * L * lam <= 1 - lam),
     ],
     ids=str,
