@@ -314,6 +314,11 @@ class SimulatedRun:
         masks = in_read.astype(int) - (rounds < self.t[:, None, None, None])
         return np.asarray((masks * self.nearby_gradients[:, :, None]).mean(axis=3))
 
+    @property
+    def has_stale_views(self) -> bool:
+        """Whether the steps are numbered by clock and worker, and not in the order of time."""
+        return self.trial.sqrt_schedule is not None
+
     @cached_property
     def view_difference(self) -> Array:
         """Entry (t, u) is 1 if update u is only in x_t, and -1 if it is only in the view y_t."""

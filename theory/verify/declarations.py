@@ -9,8 +9,7 @@ A pair is tested on one problem, and not on every recursion of its kind. Some re
 recursion with stale views has one objective, so a proof about it says nothing about different data.
 
 An axiom without `settings=` applies to averaging, and to each kind with independent noise whose
-steps see the whole objective. A new axiom also needs a side condition (`obligations`) and a sampler
-(`samplers`).
+steps see the whole objective. A new axiom also needs a side condition and a sampler (`samplers`).
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -27,9 +26,10 @@ from theory.common.choices import PUSH_SUM
 from theory.common.positivity import Domain
 from theory.common.statistics import t_quantile
 from theory.common.weighted_mean import weighted_mean
-from theory.proof.axioms import AXIOMS
+from theory.proof.axioms import AXIOMS, SIDE_CONDITIONS
 from theory.proof.axioms.base import Axiom
 from theory.proof.derivation import Proof
+from theory.proof.evaluator import TOLERANCE, Evaluator
 from theory.proof.facts import Facts, Obligation, ProofError, Scope
 from theory.proof.forms import Inequality, Scalar, Vector
 from theory.proof.kinds import CORRELATED_NOISE, SettingKind, kind_of
@@ -37,9 +37,8 @@ from theory.proof.runs import Array, SimulatedRun, deviation
 from theory.proof.setting import SGD, ProofSetting, SymbolDef, gap_at
 from theory.statement import Assumption
 from theory.verify.check import run_derivation
-from theory.verify.obligations import SIDE_CONDITIONS
 from theory.verify.uneven_runs import uneven_runs
-from theory.verify.witness import TOLERANCE, Evaluator, generic_runs
+from theory.verify.witness import generic_runs
 
 COVERAGE = 1 - 1e-8  # of each interval; there are tens of thousands, one per instance and step
 # Under these assumptions all workers have one objective; in the second, they sample the same sum.

@@ -13,14 +13,15 @@ from rich.console import Console
 from theory.catalogue import THEOREMS
 from theory.catalogue.shared import bounds
 from theory.catalogue.shared.lemmas import F
+from theory.proof.axioms import SIDE_CONDITIONS
 from theory.proof.derivation import Proof, ProofError
+from theory.proof.evaluator import Evaluator
 from theory.proof.forms import ONE, Atom, Form, Norm, Vector
 from theory.statement import Assumption, Measure, Status
 from theory.theorem import Theorem
 from theory.verify import exposition
 from theory.verify.check import SymbolicReport, check, run_derivation
-from theory.verify.obligations import SIDE_CONDITIONS
-from theory.verify.witness import Evaluator, generic_runs
+from theory.verify.witness import generic_runs
 
 pytestmark = pytest.mark.slow
 

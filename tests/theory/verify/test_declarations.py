@@ -6,8 +6,9 @@ from dataclasses import dataclass, replace
 import pytest
 
 from theory.catalogue import THEOREMS
-from theory.proof.axioms import AXIOMS
+from theory.proof.axioms import AXIOMS, SIDE_CONDITIONS
 from theory.proof.axioms.base import Axiom
+from theory.proof.evaluator import Evaluator
 from theory.proof.forms import Scalar, Vector
 from theory.proof.kinds import SettingKind, kind_of
 from theory.proof.setting import SGD, TOP_K
@@ -15,9 +16,8 @@ from theory.statement import Assumption
 from theory.testbed.trial import Trial
 from theory.verify.check import check, run_derivation
 from theory.verify.declarations import declaration_failures
-from theory.verify.obligations import SIDE_CONDITIONS
 from theory.verify.soundness import soundness_failures
-from theory.verify.witness import Evaluator, generic_runs
+from theory.verify.witness import generic_runs
 
 pytestmark = pytest.mark.slow
 

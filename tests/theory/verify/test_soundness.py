@@ -10,7 +10,7 @@ from tests.source_files import sources
 from theory.catalogue import THEOREMS
 from theory.catalogue.shared import lemmas
 from theory.catalogue.shared.lemmas import F_NEXT, NOISE, F, sq
-from theory.proof.axioms import AXIOMS
+from theory.proof.axioms import AXIOMS, SIDE_CONDITIONS
 from theory.proof.derivation import ProofError
 from theory.proof.facts import at_most
 from theory.proof.forms import Inequality, Norm, Scalar, Vector
@@ -18,7 +18,6 @@ from theory.proof.rules import round_average, telescope, transfer_bound, unroll
 from theory.statement import Assumption, Measure, Status
 from theory.symbols import symbol
 from theory.verify.check import check, run_derivation
-from theory.verify.obligations import SIDE_CONDITIONS
 from theory.verify.suite import TRIALS
 from theory.verify.witness import generic_runs
 
@@ -267,7 +266,9 @@ def test_false_tuned_value_is_rejected():
 
 def test_new_axiom_needs_a_side_condition(monkeypatch):
     monkeypatch.setitem(AXIOMS, "wish", replace(AXIOMS["square"], terms=lambda: {"": FORGED.form}))
-    assert "needs an entry" in problems(BSP.name, lambda p: p.isolate(p.axiom("wish"), sq(g)))
+    assert "needs a side condition" in problems(
+        BSP.name, lambda p: p.isolate(p.axiom("wish"), sq(g))
+    )
     assert AXIOMS.keys() - SIDE_CONDITIONS.keys() == {"wish"}
 
 

@@ -9,25 +9,27 @@ Each axiom returns labelled terms and asserts that their sum is >= 0, or = 0 wit
 (1 - gam mu/2)^-t, and otherwise for every t. ubar is the mean of u over workers, and u~ its
 deviation from that mean. `settings` has the kinds of recursion in which it holds
 (`theory.proof.kinds`); the checker refuses it in any other.
+
+An axiom is followed by its side condition, which says what its arguments must be in the algorithm
+(`theory.proof.evaluator`).
 """
 
-from theory.proof.axioms import (
+from theory.proof.axioms import (  # noqa: F401 - each registers its axioms
     compressors,
     delays,
     functions,
     geometry,
     neighbours,
-    norms,  # noqa: F401 - registers its axioms
+    norms,
     pairwise,
     regret,
     sampling,
     signs,
     stability,
-    turns,  # noqa: F401 - registers its axioms
-    weights,  # noqa: F401 - registers its axioms
+    turns,
+    weights,
     workers,
 )
-from theory.proof.axioms.base import AXIOMS
+from theory.proof.axioms.base import AXIOMS, SIDE_CONDITIONS
 
-__all__ = ["AXIOMS", "compressors", "delays", "functions", "geometry"]
-__all__ += ["neighbours", "pairwise", "regret", "sampling", "signs", "stability", "workers"]
+__all__ = ["AXIOMS", "SIDE_CONDITIONS"]

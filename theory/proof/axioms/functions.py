@@ -2,14 +2,17 @@
 
 For stacks (one vector per worker) each inequality is averaged over workers. Every worker has its
 own point and, unless stated otherwise, its own f_i.
-
-Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
 """
 
-from theory.proof.axioms.base import Terms, axiom
+from collections.abc import Callable
+from itertools import permutations
+
+from theory.proof.axioms.base import Terms, axiom, side_condition
 from theory.proof.axioms.norms import projection
+from theory.proof.evaluator import Evaluator
 from theory.proof.forms import Form, Scalar, Vector, inner, norm2
 from theory.proof.kinds import GENERAL, WHOLE_OBJECTIVE
+from theory.proof.runs import Array, deviation, mean
 from theory.statement import Assumption, Status
 from theory.symbols import L, L_rms, mu
 
@@ -37,6 +40,19 @@ def convex_lower(f_x: Scalar, f_y: Scalar, gradient: Vector, step: Vector) -> Te
     }
 
 
+@side_condition(
+    descent,
+    convex_lower,
+    text="{gradient} is the gradient at the point of {f_x}, and the step {step} leads to the point "
+    "of {f_y}",
+)
+def is_step(ev: Evaluator, f_x: Scalar, f_y: Scalar, gradient: Vector, step: Vector) -> bool:
+    """Return whether `gradient` is that at x, and `step` is y - x."""
+    x = ev.point(f_x)
+    y = ev.point(f_y)
+    return ev.equal(gradient, ev.run.gradient(x)) and ev.equal(step, y - x)
+
+
 @axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX, settings=GENERAL)
 def strong_convex_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
     """For mu-strongly convex f, f(x) - f* <= <grad f(x), x - x*> - (mu/2)|x - x*|^2."""
@@ -53,6 +69,11 @@ def quadratic_growth(gap: Scalar, offset: Vector) -> Terms:
     return {"gap": Form.of(gap), "curvature": -mu / 2 * norm2(offset)}
 
 
+@side_condition(quadratic_growth, text="{offset} leads from x* to the point of {gap}")
+def _offset(ev: Evaluator, gap: Scalar, offset: Vector) -> bool:
+    return ev.equal(offset, ev.point(gap) - ev.run.x_star)
+
+
 @axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH, settings=GENERAL)
 def convex_smooth_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
     """For convex L-smooth f, f(x) - f* <= <grad f(x), x - x*> - |grad f(x)|^2 / (2 L)."""
@@ -61,6 +82,22 @@ def convex_smooth_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
         "slope": inner(gradient, offset),
         "gradient": -1 / (2 * L) * norm2(gradient),
     }
+
+
+@axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX, settings=GENERAL)
+def convex_gap(gap: Scalar, gradient: Vector, offset: Vector) -> Terms:
+    """For convex f, f(x) - f(x*) <= <grad f(x), x - x*>; x* may be any point."""
+    return {"gap": Form.of(gap, -1), "slope": inner(gradient, offset)}
+
+
+@side_condition(
+    strong_convex_gap,
+    convex_smooth_gap,
+    convex_gap,
+    text="{gradient} is the gradient at the point of {gap}, and {offset} leads there from x*",
+)
+def _gap(ev: Evaluator, gap: Scalar, gradient: Vector, offset: Vector) -> bool:
+    return ev.equal(gradient, ev.run.gradient(ev.point(gap))) and _offset(ev, gap, offset)
 
 
 @axiom(Status.SAMPLED, NESTEROV, Assumption.CONVEX, Assumption.SMOOTH, settings=GENERAL)
@@ -80,6 +117,16 @@ def interpolation(
     }
 
 
+@side_condition(
+    interpolation,
+    text="{g} and {h} are the gradients at the points of {f_x} and {f_y}, which are {step} apart",
+)
+def _interpolation(
+    ev: Evaluator, f_x: Scalar, f_y: Scalar, g: Vector, h: Vector, step: Vector
+) -> bool:
+    return is_step(ev, f_x, f_y, g, step) and is_step(ev, f_y, f_x, h, -step)
+
+
 @axiom(
     Status.SAMPLED,
     NESTEROV,
@@ -97,6 +144,16 @@ def cocoercive_pairs(gradients: Vector, points: Vector) -> Terms:
     return {"slope": inner(gradients, points), "gradients": -1 / L * norm2(gradients)}
 
 
+@side_condition(
+    cocoercive_pairs,
+    text="{gradients} and {points} are the deviations of the gradients and the models",
+)
+def _cocoercive_pairs(ev: Evaluator, gradients: Vector, points: Vector) -> bool:
+    run = ev.run
+    y = ev.run.query
+    return ev.equal(gradients, deviation(run.gradient(y))) and ev.equal(points, deviation(y))
+
+
 @axiom(Status.SAMPLED, NESTEROV, Assumption.EACH_CONVEX, settings=GENERAL)
 def cocoercive(gradients: Vector, points: Vector) -> Terms:
     """For convex L-smooth f_i, <g, z> >= |g|^2 / L.
@@ -112,6 +169,16 @@ def smooth_gap_on_average(gap: Scalar, gradient_change: Vector) -> Terms:
     return {"gap": Form.of(gap, 2 * L), "gradients": -norm2(gradient_change)}
 
 
+@side_condition(
+    smooth_gap_on_average, text="{change} is the change of grad f_i from x* to the point of {gap}"
+)
+def _from_minimum(ev: Evaluator, gap: Scalar, change: Vector) -> bool:
+    run = ev.run
+    x = ev.point(gap)
+    expected = run.worker_grads(x) - run.worker_grads(run.x_star)
+    return ev.is_shared(x) and ev.equal(change, expected)
+
+
 @axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX, Assumption.SMOOTH, settings=GENERAL)
 def strongly_cocoercive(gradients: Vector, points: Vector) -> Terms:
     """For mu-strongly convex L-smooth f, (mu + L)<g, z> >= mu L |z|^2 + |g|^2.
@@ -123,6 +190,37 @@ def strongly_cocoercive(gradients: Vector, points: Vector) -> Terms:
         "points": -mu * L * norm2(points),
         "gradients": -norm2(gradients),
     }
+
+
+def is_change(
+    ev: Evaluator,
+    gradients: Vector,
+    points: Vector,
+    *oracles: Callable[[Array], Array],
+    shared: bool = False,
+) -> bool:
+    """Whether `points` is x - y and `gradients` is g(x) - g(y), for one of the `oracles` g.
+
+    x and y are among `ev.points`. With `shared`, all workers must have the same x and the same y.
+    """
+    change = ev(gradients)
+    distance = ev(points)
+    candidates = [x for x in ev.points if not shared or ev.is_shared(x)]
+    for x, y in permutations(candidates, 2):
+        for gradient in oracles:
+            if ev.equal(distance, x - y) and ev.equal(change, gradient(x) - gradient(y)):
+                return True
+    return False
+
+
+_CHANGE = "{gradients} is the change of the gradient between two points that are {points} apart"
+
+
+@side_condition(cocoercive, strongly_cocoercive, text=_CHANGE)
+def _change(ev: Evaluator, gradients: Vector, points: Vector) -> bool:
+    run = ev.run  # the assumptions cover the f_i only where workers hold different models
+    oracles = [run.gradient] if ev.is_shared(run.query) else [run.gradient, run.worker_grads]
+    return is_change(ev, gradients, points, *oracles)
 
 
 @axiom(Status.SAMPLED, "definition of L-smooth", Assumption.SMOOTH, settings=GENERAL)
@@ -137,10 +235,21 @@ def smooth_on_average(gradients: Vector, points: Vector) -> Terms:
     return {"points": L_rms**2 * norm2(points), "gradients": -norm2(gradients)}
 
 
+@side_condition(smooth_on_average, text=_CHANGE)
+def _local_change(ev: Evaluator, gradients: Vector, points: Vector) -> bool:
+    oracle = ev.run.worker_grads
+    return any(is_change(ev, gradients, x, oracle, shared=True) for x in (points, -points))
+
+
 @axiom(Status.SAMPLED, NESTEROV, Assumption.STRONGLY_CONVEX, settings=GENERAL)
 def expansive_gradient(gradients: Vector, points: Vector) -> Terms:
     """For mu-strongly convex f, |grad f(x) - grad f(y)|^2 >= mu^2 |x - y|^2."""
     return {"points": -(mu**2) * norm2(points), "gradients": norm2(gradients)}
+
+
+@side_condition(smooth, expansive_gradient, text=_CHANGE)
+def _unsigned_change(ev: Evaluator, gradients: Vector, points: Vector) -> bool:
+    return _change(ev, gradients, points) or _change(ev, gradients, -points)
 
 
 @axiom(
@@ -166,3 +275,18 @@ def three_point(gap: Scalar, gradient: Vector, offset: Vector, errors: Vector) -
         "interpolation": below.form.without(at_minimum),
         "projection": 1 / (2 * L) * projection.claim(slopes, gradient).form,
     }
+
+
+@side_condition(
+    three_point,
+    text="{gradient} is the mean gradient at v + {errors}, and {offset} leads from x* to v at "
+    "{gap}",
+)
+def _three_point(
+    ev: Evaluator, gap: Scalar, gradient: Vector, offset: Vector, errors: Vector
+) -> bool:
+    run = ev.run
+    at_v = ev.equal(ev.point(gap), run.virtual) and _offset(ev, gap, offset)
+    return (
+        at_v and ev.equal(gradient, mean(run.g_exact)) and ev.equal(errors, run.query - run.virtual)
+    )

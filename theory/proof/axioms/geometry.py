@@ -1,11 +1,8 @@
-"""Elementary inequalities. Those for inner products are proved in `theory.verify.identities`.
-
-Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
-"""
+"""Elementary inequalities. Those for inner products are proved in `theory.verify.identities`."""
 
 import sympy as sp
 
-from theory.proof.axioms.base import Terms, axiom
+from theory.proof.axioms.base import Terms, axiom, side_condition
 from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, norm2
 from theory.proof.kinds import GENERAL
 from theory.statement import Status
@@ -43,3 +40,8 @@ def minkowski(total: Vector, parts: Vector) -> Terms:
 def exponential(exponent: sp.Expr) -> Terms:
     """exp(x) >= 1 + x."""
     return {"exp": Form.of(ONE, sp.exp(exponent)), "tangent": Form.of(ONE, -1 - exponent)}
+
+
+# These hold for all real arguments. `Proof.axiom` proves s > 0 for Young's inequality, and treats
+# the sums in Minkowski's inequality and Pythagoras' theorem as definitions.
+side_condition(square, young, exponential, minkowski, pythagoras, text="")(lambda *_: True)

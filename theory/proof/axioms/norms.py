@@ -1,11 +1,9 @@
-"""Norm bounds for gradients, stacks (one vector per worker) and time-varying mixing.
+"""Norm bounds for gradients, delays and stacks (one vector per worker)."""
 
-Each axiom returns terms whose sum is >= 0, or = 0 with `equality`; see `theory.proof.axioms`.
-"""
-
-from theory.proof.axioms.base import Terms, axiom
-from theory.proof.forms import ONE, Form, Norm, Scalar, Vector, norm2
-from theory.proof.kinds import GENERAL, IN_LOCKSTEP, WHOLE_OBJECTIVE, WITH_GRADIENTS
+from theory.proof.axioms.base import Terms, argument_is, axiom, side_condition
+from theory.proof.evaluator import Evaluator
+from theory.proof.forms import ONE, Form, Scalar, Vector, norm2
+from theory.proof.kinds import GENERAL, WHOLE_OBJECTIVE, WITH_GRADIENTS
 from theory.statement import Assumption, Status
 from theory.symbols import G2, tau
 
@@ -16,10 +14,19 @@ def second_moment(gradients: Vector) -> Terms:
     return {"G2": Form.of(ONE, G2), "gradients": -norm2(gradients)}
 
 
+argument_is(second_moment, text="the stochastic gradient", value=lambda ev: ev.run.g_sampled)
+
+
 @axiom(Status.ASSUMED, "assumption on tau", Assumption.BOUNDED_DELAY, settings=WITH_GRADIENTS)
 def bounded_delay(delay: Scalar) -> Terms:
     """Gradients are delayed by at most tau steps."""
     return {"tau": Form.of(ONE, tau), "delay": Form.of(delay, -1)}
+
+
+@side_condition(bounded_delay, text="{delay} is the step's delay or the largest one")
+def _bounded_delay(ev: Evaluator, delay: Scalar) -> bool:
+    delays = ev.run.delays
+    return any(ev.equal(delay, ev.run.scalar(x)) for x in (delays, delays.max()))
 
 
 @axiom(Status.SAMPLED, "mean and deviation are orthogonal", settings=GENERAL)
@@ -28,25 +35,6 @@ def projection(stack: Vector, part: Vector) -> Terms:
     return {"whole": norm2(stack), "part": -norm2(part)}
 
 
-@axiom(
-    Status.SAMPLED,
-    "Birkhoff-von Neumann theorem",
-    Assumption.FINITE_TIME_CONSENSUS,
-    settings=GENERAL,
-)
-def nonexpansive_deviation(before: Vector, after: Vector) -> Terms:
-    """A doubly stochastic W is non-expansive on deviations: |W u| <= |u|."""
-    return {"before": norm2(before), "after": -norm2(after)}
-
-
-@axiom(
-    Status.SAMPLED,
-    "identity `one_peer_exponential`",
-    Assumption.FINITE_TIME_CONSENSUS,
-    equality=True,
-    settings=IN_LOCKSTEP,
-)
-def finite_time_consensus(remainder: Vector) -> Terms:
-    """Any m consecutive mixing steps reduce the initial deviation to zero."""
-    (base,) = remainder.terms
-    return {"left": Form.of(Norm(base))}
+@side_condition(projection, text="{part} is the mean or the deviation of {whole}")
+def _projection(ev: Evaluator, whole: Vector, part: Vector) -> bool:
+    return ev.is_part_of(part, whole)
