@@ -1,11 +1,22 @@
 """The `verify` command: show that the library runs the recursions that meet the theorems.
 
 A trial is an algorithm and a synthetic problem for which a theorem is claimed. The library runs
-each trial once, in the simulator and under MPI, and must equal the trial's NumPy recursion. The
-inequalities of the theorem's proof are then tested on many seeds of that recursion (judging.py).
-A negative control injects a fault into both, and must fail at its designated check.
+each trial once, in the simulator and under MPI, and must equal the trial's NumPy recursion. A
+negative control injects a fault into both. `theory verify` has tested the lines of the proof on
+many seeds of that recursion. The asynchronous recursions are tested again, in the library's form.
 
 Arrival orders come from the seed, so no result depends on timing.
+
+selection, options          which trials run, and for how many steps
+runs                        each algorithm's run and trajectory, by one of the next five files
+synchronous, decentralized  workers that step together, and their graphs
+server, pairwise            arrival orders on a server and between pairs
+stale_gossip, weights       gradients with weights, in a forced order and in the simulator's own
+components, draws           the library's parts for a trial, and the random numbers they must use
+execution, stacking         making the runs, several at once
+caching                     what runs can share
+judging, report             a trial's verdict, and theory-report.json
+overview, summary           the table and the counts that `make verify-theory` prints
 """
 
 import gc
@@ -22,13 +33,13 @@ from bench.output.ownership import json_keys
 from bench.verify.execution import LoggedProgress, MergedJobs, TrialRunner
 from bench.verify.options import VerifyOptions
 from bench.verify.runs import build
-from bench.verify.spec import TrialSpec
 from mpiddl.errors import ConfigurationError
 from mpiddl.system.malloc import TRIAL_TRIM_THRESHOLD, retain_freed_memory
+from theory.testbed.measured import CheckResult
+from theory.testbed.trial import Trial
 lazy from bench.verify.judging import judge_recursion, judge_run
 lazy from bench.verify.report import report as report_trials  # `report` is the submodule
-lazy from bench.verify.selection import select, trial_specs
-lazy from theory.verify.report import TrialResult
+lazy from bench.verify.selection import library_trials, select
 lazy from theory.verify.suite import TRIALS
 
 RESULT_FILES = {"theory-report.json": json_keys("machine theorems")}
@@ -45,14 +56,14 @@ def verify(options: VerifyOptions) -> None:
         require_folder(comm, options.out, RESULT_FILES)
         theory: list[dict[str, Any]] = []  # filled on rank 0 only
         from_root(comm, lambda: theory.extend(_read(path)))
-        specs = from_root(comm, lambda: _select(options))
-        require_ranks(specs, comm.size)
+        trials = from_root(comm, lambda: _select(options))
+        require_ranks(trials, comm.size)
 
         jobs = [
-            Job((index, options.seed), build(spec, options.seed), traced=True, mpi=True)
-            for index, spec in specs.items()
+            Job((index, options.seed), build(trial, options.seed), traced=True, mpi=True)
+            for index, trial in trials.items()
         ]
-        merged = MergedJobs({index: (spec, 1) for index, spec in specs.items()}, jobs)
+        merged = MergedJobs(trials, jobs)
         validate_jobs(merged.jobs)
         # Every simulation ends with a garbage collection, which need not search the theorems.
         gc.freeze()
@@ -66,21 +77,25 @@ def verify(options: VerifyOptions) -> None:
             runner = TrialRunner(comm, progress)
             outcomes = runner.run("library runs", merged.jobs)
             judge = partial(_judge_recursion, seed=options.seed)
-            recursions = runner.divide("inequalities on the recursions", judge, [*specs])
+            indices = [index for index, trial in trials.items() if not trial.algorithm.in_lockstep]
+            judged = runner.divide("inequalities on the recursions", judge, indices)
 
         if console is not None:
             console.print("comparing the runs with their algorithms in NumPy")
             outcomes = merged.outcomes(outcomes)
+            checks = dict(zip(indices, judged, strict=True))
             results = [
-                judge_run(recursion, spec, outcomes[index, options.seed])
-                for (index, spec), recursion in zip(specs.items(), recursions, strict=True)
+                judge_run(
+                    TRIALS[index], trial, outcomes[index, options.seed], checks.get(index, ())
+                )
+                for index, trial in trials.items()
             ]
             if rounded := sum(outcome.rounding_only for outcome in outcomes.values()):
                 console.print(
                     f"{rounded} MPI runs differ from the simulator on ranks that round differently"
                 )
             machine |= {"stages": runner.seconds}
-            skipped = len(trial_specs(options.only)) - len(specs)
+            skipped = len(library_trials(options.only)) - len(trials)
             code = report_trials(
                 console,
                 options.out,
@@ -96,17 +111,19 @@ def verify(options: VerifyOptions) -> None:
 
 
 # These import SymPy, which only the ranks that call them should load.
-def _select(options: VerifyOptions) -> dict[int, TrialSpec]:
+def _select(options: VerifyOptions) -> dict[int, Trial]:
     return select(options.only, options.quick)
 
 
-def _judge_recursion(index: int, seed: int) -> TrialResult:
+def _judge_recursion(index: int, seed: int) -> tuple[CheckResult, ...]:
     return judge_recursion(TRIALS[index], seed)
 
 
-def require_ranks(specs: Mapping[int, TrialSpec], size: int) -> None:
+def require_ranks(trials: Mapping[int, Trial], size: int) -> None:
     """Raise ConfigurationError if a trial needs more than `size` ranks."""
-    needed_ranks = max((spec.ranks for spec in specs.values()), default=1)
+    needed_ranks = max(
+        (trial.n + trial.algorithm.has_server for trial in trials.values()), default=1
+    )
     if size < needed_ranks:
         raise ConfigurationError(f"verify needs {needed_ranks} ranks, got {size}")
 

@@ -11,7 +11,6 @@ from typing import Any
 import numpy as np
 
 from bench.harness.wrappers import ProblemWrapper
-from bench.verify.spec import TrialSpec
 from mpiddl.arrays import Array
 from mpiddl.compression import Channel, Compressor, MessageKey
 from mpiddl.compression.diana import Diana, DianaState
@@ -32,16 +31,18 @@ from mpiddl.optim.rates import Rate
 from mpiddl.optim.sgd import SGD
 from mpiddl.optim.signs import Signs as SignSGD
 from theory.common import choices
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.compressed import OVERSCALE, skew_noise
+from theory.testbed.trial import Trial
 
 
-def optimizer(spec: TrialSpec, rate: float | Rate) -> OptimizerConfig:
+def optimizer(trial: Trial, rate: float | Rate) -> OptimizerConfig:
     """Return the trial's optimizer with step size `rate`."""
-    if spec.optimizer == choices.SIGN_SGD:
+    if trial.optimizer == choices.SIGN_SGD:
         return SignSGD(rate)
-    if spec.optimizer == "clipped":
-        return Clipped(rate, spec.clip)
-    return Momentum(rate, beta=spec.momentum) if spec.momentum else SGD(rate)
+    if trial.optimizer == "clipped":
+        return Clipped(rate, trial.clip)
+    return Momentum(rate, beta=trial.momentum) if trial.momentum else SGD(rate)
 
 
 class SkewedNoise(ProblemWrapper):
@@ -88,56 +89,67 @@ class AmplifiedTopK(TopK):
         out *= OVERSCALE
 
 
-def channel(spec: TrialSpec, d: int) -> Channel:
+def channel(trial: Trial, d: int) -> Channel:
     """Return the channel of a trial whose vectors have `d` entries."""
-    inner = compressor(spec, d)
-    if spec.shift_step_size:
+    inner = compressor(trial, d)
+    if step := shift_step_size(trial):
         # 1 / (1 + omega) for an unbiased compressor of relative variance omega, and otherwise 1.
         correct_step = inner.error_bound(d).contraction_scale
-        if not isclose(correct_step, spec.shift_step_size):
-            return WrongStepDiana(inner, spec.shift_step_size)
+        if not isclose(correct_step, step):
+            return WrongStepDiana(inner, step)
         return Difference(inner) if correct_step == 1 else Diana(inner)
 
-    if not sends_updates(spec):
+    if not sends_updates(trial):
         return MemorylessChannel(inner)
-    return {1: ErrorFeedback, 2: DoubledResidual}[spec.residual_weight](inner)
+    return {1: ErrorFeedback, 2: DoubledResidual}[trial.residual_weight](inner)
 
 
-def sends_updates(spec: TrialSpec) -> bool:
+def sends_updates(trial: Trial) -> bool:
     """Whether workers send model updates instead of gradients, as error feedback requires."""
-    return spec.compressor != "identity" and spec.residual_weight > 0 and not spec.shift_step_size
+    has_feedback = "residual_weight" in trial.algorithm.options and trial.residual_weight > 0
+    return has_feedback and trial.compressor != "identity"
 
 
-def innovations(spec: TrialSpec, g: Array, decompressed: Array) -> Array:
+def shift_step_size(trial: Trial) -> float:
+    """Return the step size of the reference vector that a message is relative to; 0 without one."""
+    match trial.algorithm:
+        case algorithms.MeanGradient(step):
+            return step
+        case algorithms.Choco(sends_differences):
+            return float(sends_differences)
+    return 0.0
+
+
+def innovations(trial: Trial, g: Array, decompressed: Array) -> Array:
     """Return what was compressed: the gradients `g` minus the previous reference vectors.
 
     All arrays have the shape (seeds, steps, workers, parameters).
     """
     differences = np.empty_like(g)
     reference = np.zeros_like(g[:, 0])
-    for t in range(spec.T):
+    for t in range(trial.T):
         differences[:, t] = g[:, t] - reference
-        reference += spec.shift_step_size * (decompressed[:, t] - reference)
+        reference += shift_step_size(trial) * (decompressed[:, t] - reference)
     return differences
 
 
-def compressor(spec: TrialSpec, d: int) -> Compressor:
+def compressor(trial: Trial, d: int) -> Compressor:
     """Return the library's compressor for the name that the theory uses."""
-    fraction = (spec.k - 0.5) / d  # rounded up: exactly k entries
-    if spec.compressor == "topk":
+    fraction = (trial.k - 0.5) / d  # rounded up: exactly k entries
+    if trial.compressor == "topk":
         return TopK(fraction)
-    if spec.compressor == choices.AMPLIFIED_TOP_K:
+    if trial.compressor == choices.AMPLIFIED_TOP_K:
         return AmplifiedTopK(fraction)
-    if spec.compressor == "randk":
-        return RandK(fraction, "shared" if spec.masks == "shared" else "private")
+    if trial.compressor == "randk":
+        return RandK(fraction, "shared" if trial.masks == "shared" else "private")
 
-    if spec.compressor == "qsgd":
-        return QSGD(spec.k)
-    if spec.compressor == choices.SCALED_SIGN:
+    if trial.compressor == "qsgd":
+        return QSGD(trial.k)
+    if trial.compressor == choices.SCALED_SIGN:
         return ScaledSign()
-    if spec.compressor == choices.UNSCALED_SIGN:
+    if trial.compressor == choices.UNSCALED_SIGN:
         return UnscaledSign()
 
-    if spec.compressor != "identity":
-        raise ConfigurationError(f"trials do not support the compressor {spec.compressor!r}")
+    if trial.compressor != "identity":
+        raise ConfigurationError(f"trials do not support the compressor {trial.compressor!r}")
     return Identity()

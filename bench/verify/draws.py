@@ -12,9 +12,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from theory.common import choices
 from theory.testbed import Floats, LeastSquares, Problem
 from theory.testbed.draws import Draws
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.delayed import arrival_schedules
 from theory.testbed.recursions.events import Ints, activation_order, earlier_rounds
 from theory.testbed.trial import Trial
@@ -86,11 +86,11 @@ class LibraryDraws(Draws):
     def _workers_and_steps(self, seed: int, columns: int) -> list[tuple[int, int]]:
         """Return the library's worker, and its own step, for the recursion's (T, columns) draws."""
         trial = self.trial
-        if trial.sqrt_schedule is not None or trial.gossip == choices.STALE_GOSSIP:
+        if isinstance(trial.algorithm, algorithms.StaleViews | algorithms.StaleGossip):
             return [(t % trial.n, t // trial.n) for t in range(trial.T)]
-        if trial.staleness is not None:
+        if isinstance(trial.algorithm, algorithms.Server):
             active = arrival_schedules(trial)[0].worker
-        elif trial.gossip == choices.PAIRWISE:
+        elif isinstance(trial.algorithm, algorithms.Pairwise):
             active = activation_order(trial.n, trial.T, trial.speeds, seed)
         else:
             return [(worker, t) for t in range(trial.T) for worker in range(columns)]

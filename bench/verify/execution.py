@@ -25,11 +25,11 @@ from bench.harness.runner import (
 )
 from bench.output.console import Progress
 from bench.verify.caching import with_cached_decoding
-from bench.verify.spec import TrialSpec
 from bench.verify.stacking import separable, stack_jobs, unstack_outcome
 from mpiddl.comm.engine import Engine, Task
 from mpiddl.errors import MpiddlError
 from mpiddl.runtime.record import Curve
+from theory.testbed.trial import Trial
 
 if TYPE_CHECKING:
     from mpiddl.comm.mpi import MPICommunicator
@@ -41,15 +41,15 @@ MAX_RUNS = 32  # in flight on a communicator
 class MergedJobs:
     """The fewest jobs that give the outcomes of `jobs`, whose keys are (trial index, seed)."""
 
-    def __init__(self, specs: Mapping[int, tuple[TrialSpec, int]], jobs: Sequence[Job]) -> None:
+    def __init__(self, trials: Mapping[int, Trial], jobs: Sequence[Job]) -> None:
         # Group the jobs by their stack, and within it by their run.
         stacks: dict[Hashable, dict[Hashable, list[Job]]] = defaultdict(lambda: defaultdict(list))
         for job in jobs:
             index, seed = cast(tuple[int, int], job.key)
-            spec, _ = specs[index]
+            trial = trials[index]
             run = job.run
-            run_key = repr(spec), seed
-            stack_key = (run.variant, run.ranks, run.rounds) if separable(spec) else run_key
+            run_key = repr(trial), seed
+            stack_key = (run.variant, run.ranks, run.rounds) if separable(trial) else run_key
             stacks[stack_key][run_key].append(job)
 
         # A stack is a list of runs, and a run a list of equal jobs, of which the first is executed.

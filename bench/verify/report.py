@@ -27,7 +27,8 @@ LEGEND = """
 mutants: proofs and formulas with one coefficient or inference changed; all must be caught
 ratio: the theorem's largest error / bound (on random runs, a lower confidence limit), in the search
 for a counterexample and in the trials; above 1, the theorem is false
-slopes: exponents of T and n at the tuned step size; caught: negative controls that were detected"""
+slopes: exponents of T and n at the tuned step size; caught: negative controls that were detected
+MPI: those that the library repeats exactly"""
 
 
 @dataclass(frozen=True)
@@ -69,7 +70,7 @@ class TheoremRow:
 
 
 def _as_dict(one: TrialResult) -> dict[str, Any]:
-    stages = [asdict(stage) | {"ok": stage.ok} for stage in one.checks]
+    stages = [json_types(stage) | {"ok": stage.ok} for stage in one.checks]
     return {"trial": json_types(one.trial), "stages": stages, "ok": one.ok}
 
 
@@ -136,8 +137,8 @@ def table(entries: Sequence[TheoremRow]) -> Table:
         "ratio\nsearch",
         "ratio\ntrials",
         "slopes\nT, n",
-        "caught\ntheory",
-        "caught\nMPI",
+        "controls\ncaught",
+        "controls\nMPI",
         "\nverdict",
         narrow=True,
     )

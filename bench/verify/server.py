@@ -16,6 +16,7 @@ its *clock* is that worker's round, and a *view* is the model at which its gradi
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from math import isfinite
 from typing import Any, NamedTuple
 
@@ -24,7 +25,6 @@ import numpy as np
 from bench.harness.jobs import Outcome, event_column, stack_traces
 from bench.harness.wrappers import ScaledGradient
 from bench.verify import components
-from bench.verify.spec import TrialSpec
 from mpiddl.architecture.parameter_server import ParameterServer
 from mpiddl.arrays import Array
 from mpiddl.errors import ConfigurationError
@@ -36,49 +36,60 @@ from mpiddl.synchronization.asp import ASP
 from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
+from theory.testbed.measured import Trajectory
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.events import Arrivals, seeded_arrivals
 from theory.testbed.recursions.views import max_mismatches
+from theory.testbed.trial import Trial
 
 TRACED = "query_points", "gradients"  # y and g in a worker's trace
 TIME_UNIT = 5e-4  # seconds per unit of gradient computation time, for runs without a forced order
 
 
-def build(spec: TrialSpec, problem: Problem, staleness: float, seed: int) -> Run:
-    """Return the run of a trial with a server."""
+def build(trial: Trial, problem: Problem) -> Run:
+    """Return the run of a trial whose T counts the gradients of all workers."""
+    staleness, seed = trial.staleness, problem.seed
     if not staleness:
         raise ConfigurationError(
             "ssp:0 averages a whole round, but a server trial applies one gradient per step: give "
             "the trial a staleness of at least 1"
         )
-    if spec.T % spec.n:
-        raise ConfigurationError(f"{spec.T} steps cannot be divided evenly among {spec.n} workers")
+    if trial.T % trial.n:
+        raise ConfigurationError(
+            f"{trial.T} steps cannot be divided evenly among {trial.n} workers"
+        )
 
     sync = SSP(int(staleness)) if isfinite(staleness) else ASP()
-    rounds = spec.T // spec.n
-    optimizer = SGD(spec.n * spec.lr)
-    if components.sends_updates(spec):
+    rounds = trial.T // trial.n
+    optimizer = SGD(trial.n * trial.lr)
+    if components.sends_updates(trial):
         optimizers = Optimizers(inner=optimizer, outer=SGD(1))
     else:
         optimizers = Optimizers(inner=None, outer=optimizer)
-    channel = components.channel(spec, problem.layout.size)
+    channel = components.channel(trial, problem.layout.size)
     variant = Variant(sync, ParameterServer(servers=1), channel, Whole(), optimizers)
 
     # The key of a replay order is (bucket, server).
-    order = seeded_arrivals(spec.n, spec.T, staleness, spec.speeds, seed, rounds).worker.tolist()
+    order = seeded_arrivals(trial.n, trial.T, staleness, trial.speeds, seed, rounds).worker.tolist()
     return Run(variant, problem, rounds, eval_every=rounds, replay_order={(0, 0): order})
 
 
-def arrivals(spec: TrialSpec, seed: int) -> Arrivals | None:
+def build_rounds(trial: Trial, problem: Problem) -> Run:
+    """Return the run of a trial whose T counts the gradients of one worker."""
+    return build(replace(trial, T=trial.n * trial.T, lr=trial.lr / trial.n), problem)
+
+
+def build_views(trial: Trial, problem: Problem) -> Run:
+    """Return the run of a trial with stale views."""
+    return build(replace(trial, lr=1.0), SqrtSchedule(problem, trial.step_sizes(), trial.n))
+
+
+def arrivals(trial: Trial, seed: int) -> Arrivals | None:
     """Return the pushes that the model predicts, or None if the trial has no stale server."""
-    if spec.staleness is not None and spec.ranks > spec.n:
-        staleness = spec.staleness
-        rounds = spec.T // spec.n
-    elif spec.ssp_staleness is not None:
-        staleness = spec.ssp_staleness
-        rounds = spec.T
-    else:
+    if trial.staleness is None or not trial.algorithm.has_server:
         return None
-    return seeded_arrivals(spec.n, spec.n * rounds, staleness, spec.speeds, seed, rounds)
+    rounds = trial.T // trial.n if trial.algorithm.takes_turns else trial.T
+    return seeded_arrivals(trial.n, trial.n * rounds, trial.staleness, trial.speeds, seed, rounds)
 
 
 def wrong_pushes(expected: Arrivals, outcome: Outcome) -> int:
@@ -100,15 +111,20 @@ class ServerTrajectory(NamedTuple):
     delays: Array  # (S, T)
 
 
-def trajectories(outcomes: Sequence[Outcome]) -> ServerTrajectory:
-    """Return the recorded arrays of all seeds."""
-    by_seed = [_in_arrival_order(run) for run in outcomes]
-    by_field = zip(*by_seed, strict=True)
-    return ServerTrajectory._make(np.stack(arrays) for arrays in by_field)
+def trajectory(trial: Trial, outcomes: Sequence[Outcome]) -> Trajectory:
+    """Return the runs of a server that applies one gradient per step."""
+    by_field = zip(*map(_in_arrival_order, outcomes), strict=True)
+    pushes = ServerTrajectory._make(map(np.stack, by_field))
+    if components.sends_updates(trial):
+        v = pushes.x - pushes.e[:, :, 0]
+        return Trajectory(pushes.y, pushes.g, v, pushes.e, delays=pushes.delays)
+    return Trajectory(
+        pushes.y, pushes.g, pushes.x, decompressed=pushes.decoded, delays=pushes.delays
+    )
 
 
 def _in_arrival_order(run: Outcome) -> ServerTrajectory:
-    """Return one run's part of `trajectories`, without the axis of the seeds."""
+    """Return one run's arrays, without the axis of the seeds."""
     *workers, server = run.traces
     worker, clock, delay = (event_column(run, column) for column in ("worker", "clock", "delay"))
 
@@ -139,75 +155,69 @@ def _in_arrival_order(run: Outcome) -> ServerTrajectory:
     )
 
 
-def round_trajectories(spec: TrialSpec, outcomes: Sequence[Outcome]) -> tuple[Array, ...]:
+def round_trajectory(trial: Trial, outcomes: Sequence[Outcome]) -> Trajectory:
     """Return y, g (S, T, n, d) and v (S, T + 1, d) of SSP by rounds, or of EASGD."""
-    runs = [_round_trajectory(spec, outcome) for outcome in outcomes]
-    return tuple(np.stack(arrays) for arrays in zip(*runs, strict=True))
+    runs = [_round_trajectory(trial, outcome) for outcome in outcomes]
+    y, g, v = map(np.stack, zip(*runs, strict=True))
+    return Trajectory(y, g, v)
 
 
-def _round_trajectory(spec: TrialSpec, run: Outcome) -> tuple[Array, Array, Array]:
+def _round_trajectory(trial: Trial, run: Outcome) -> tuple[Array, Array, Array]:
     *workers, server = run.traces
     y = np.stack([trace.query_points for trace in workers], axis=1)
     g = np.stack([trace.gradients for trace in workers], axis=1)
     x0 = y[0, 0]
     assert server.server_models is not None
-    if not spec.moving_rate:  # the server holds v only at the end, when every gradient has arrived
-        v = x0 - spec.lr * np.cumsum(g.mean(axis=1), axis=0)
+    if isinstance(trial.algorithm, algorithms.SSPRounds):
+        # The server holds v only at the end, when every gradient has arrived.
+        v = x0 - trial.lr * np.cumsum(g.mean(axis=1), axis=0)
         return y, g, np.vstack((x0, v[:-1], server.server_models[-1]))
 
     # In EASGD, v is the mean of the n workers' models and the centre.
-    centres = np.vstack((x0, server.server_models))[np.arange(spec.T + 1) // spec.H]
+    centres = np.vstack((x0, server.server_models))[np.arange(trial.T + 1) // trial.H]
     totals = np.vstack((y.sum(axis=1), sum(trace.final_model for trace in workers)))
-    return y, g, (totals + centres) / (spec.n + 1)
+    return y, g, (totals + centres) / (trial.n + 1)
 
 
 class SqrtSchedule(ScaledGradient):
-    """A problem whose gradients are multiplied by base_lr / sqrt(t + 1)."""
+    """A problem whose gradient number t = step n + worker is multiplied by `step_sizes[t]`."""
 
-    def __init__(self, inner: Problem, base_lr: float, workers: int) -> None:
+    def __init__(self, inner: Problem, step_sizes: Array, workers: int) -> None:
         super().__init__(inner)
-        self.base_lr = base_lr
-        self.num_workers = workers
+        self.step_sizes = step_sizes.reshape(-1, workers)
 
     def batch(self, worker: int, step: int) -> Any:
         """Return the inner batch and the step size of this gradient."""
-        t = step * self.num_workers + worker
-        return self.inner.batch(worker, step), _step_size(self.base_lr, t)
+        return self.inner.batch(worker, step), self.step_sizes[step, worker]
 
 
-def _step_size(base_lr: float, t: Any) -> Any:
-    return base_lr / np.sqrt(t + 1)
-
-
-def view_trajectories(
-    spec: TrialSpec, outcomes: Sequence[Outcome]
-) -> tuple[Array, Array, Array, Array]:
+def view_trajectory(trial: Trial, outcomes: Sequence[Outcome]) -> Trajectory:
     """Return y, g (S, T, 1, d), v (S, T + 1, d) in the fixed order, and the mismatches (S,).
 
     v applies the updates in the order of t. A mismatch is the largest number of steps for which
     one update is in y or in v, but not in both.
     """
-    assert spec.sqrt_schedule is not None
-    step_sizes = _step_size(spec.sqrt_schedule, np.arange(spec.T))[:, None]
-    y, updates = (stack_traces(outcomes, name, slice(spec.n)) for name in TRACED)
-    shape = (len(outcomes), spec.T, -1)
+    step_sizes = trial.step_sizes()[:, None]
+    y, updates = (stack_traces(outcomes, name, slice(trial.n)) for name in TRACED)
+    shape = (len(outcomes), trial.T, -1)
     y = y.reshape(shape)
     updates = updates.reshape(shape)
 
     # v_t = x_0 - (the sum of the updates before t)
     x0 = y[:, :1]
     v = np.concatenate((x0, x0 - np.cumsum(updates, axis=1)), axis=1)
-    mismatches = np.array([max_mismatches(_visible_updates(spec, run)) for run in outcomes])
-    return y[:, :, None], (updates / step_sizes)[:, :, None], v, mismatches
+    mismatches = np.array([max_mismatches(_visible_updates(trial, run)) for run in outcomes])
+    g = updates / step_sizes
+    return Trajectory(y[:, :, None], g[:, :, None], v, view_mismatches=mismatches)
 
 
-def _visible_updates(spec: TrialSpec, run: Outcome) -> Array:
+def _visible_updates(trial: Trial, run: Outcome) -> Array:
     """Return how many updates of each worker every view includes, (T, n)."""
     worker, clock, delay = (event_column(run, column) for column in ("worker", "clock", "delay"))
 
     # before[k] counts each worker's pushes among the first k. Push k read the model at k - delay.
-    pushed = np.cumsum(np.eye(spec.n, dtype=np.int64)[worker], axis=0)
-    before = np.vstack((np.zeros((1, spec.n), dtype=np.int64), pushed))
+    pushed = np.cumsum(np.eye(trial.n, dtype=np.int64)[worker], axis=0)
+    before = np.vstack((np.zeros((1, trial.n), dtype=np.int64), pushed))
     seen = np.empty_like(pushed)
-    seen[clock * spec.n + worker] = before[np.arange(worker.size) - delay]
+    seen[clock * trial.n + worker] = before[np.arange(worker.size) - delay]
     return seen

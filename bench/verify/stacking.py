@@ -13,19 +13,18 @@ import numpy as np
 
 from bench.harness.jobs import Job, Outcome
 from bench.harness.wrappers import ProblemWrapper, Trace
-from bench.verify.spec import TrialSpec
 from mpiddl.arrays import Array
 from mpiddl.layout import Layout
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event, Problem
 from theory.common import choices
+from theory.testbed.trial import Trial
 
 
-def separable(spec: TrialSpec) -> bool:
+def separable(trial: Trial) -> bool:
     """Whether no norm or selection couples the coordinates, and all seeds have the same order."""
-    elementwise = spec.compressor in ("identity", choices.UNSCALED_SIGN)
-    elementwise &= spec.optimizer in ("sgd", choices.SIGN_SGD)
-    is_replayed = spec.gossip in (choices.PAIRWISE, choices.STALE_GOSSIP)
-    return elementwise and spec.ranks == spec.n and not is_replayed
+    elementwise = trial.compressor in ("identity", choices.UNSCALED_SIGN)
+    elementwise &= trial.optimizer in ("sgd", choices.SIGN_SGD)
+    return elementwise and trial.algorithm.in_lockstep and not trial.algorithm.has_server
 
 
 class StackedProblem(ProblemWrapper):

@@ -4,13 +4,11 @@ A step is one gradient, so T steps are T / n rounds, at n times the trial's step
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 import numpy as np
 
 from bench.harness.jobs import Outcome
 from bench.verify import components, decentralized
-from bench.verify.spec import TrialSpec
 from mpiddl.architecture.gossip import Gossip
 from mpiddl.arrays import Array
 from mpiddl.event_log import SNAPSHOT_LOG
@@ -21,34 +19,44 @@ from mpiddl.schedule.whole import Whole
 from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
-from theory.common import choices
 from theory.testbed.measured import Trajectory
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.events import earlier_rounds
 from theory.testbed.stale_gossip import versions, weights_of_matrix
-from theory.testbed.weights import GradientWeights
+from theory.testbed.trial import Trial
+from theory.testbed.weights import GradientWeights, WeightedProblem
 
 
-def build(spec: TrialSpec, problem: Problem, staleness: float) -> Run:
+def build(trial: Trial, problem: Problem) -> Run:
     """Return the run of a stale gossip trial."""
-    gossip = decentralized.architecture(replace(spec, gossip=choices.STEP_THEN_MIX), problem.seed)
+    staleness = trial.staleness
+    assert staleness is not None
+    gossip = decentralized.architecture(trial)
     assert isinstance(gossip, Gossip)
-    (w,) = gossip.matrices(spec.n)
+    (w,) = gossip.matrices(trial.n)
 
-    rounds = spec.T // spec.n
-    mixed = versions(spec.n, rounds, staleness)
-    is_neighbour = (w > 0) & ~np.eye(spec.n, dtype=bool)
+    rounds = trial.T // trial.n
+    mixed = versions(trial.n, rounds, staleness)
+    is_neighbour = (w > 0) & ~np.eye(trial.n, dtype=bool)
     order = {}
-    for worker in range(spec.n):
+    for worker in range(trial.n):
         order[0, worker] = mixed[:, worker, is_neighbour[worker]].ravel().tolist()
         order[SNAPSHOT_LOG, worker] = [0, rounds]
 
-    channel = components.channel(spec, problem.layout.size)
-    step_size = spec.n * spec.lr
-    if spec.unit_mean_weights:
+    channel = components.channel(trial, problem.layout.size)
+    step_size = trial.n * trial.lr
+    if trial.algorithm == algorithms.StaleGossip(unit_mean_weights=True):
         step_size /= weights_of_matrix(w, rounds, staleness).weights.mean()
     optimizers = Optimizers(SGD(step_size), SGD(1))
     variant = Variant(SSP(int(staleness)), gossip, channel, Whole(), optimizers)
     return Run(variant, problem, rounds, eval_every=rounds, replay_order=order)
+
+
+def trajectory(trial: Trial, outcomes: Sequence[Outcome]) -> Trajectory:
+    """Return the runs of a stale gossip trial."""
+    oracle = trial.oracle()
+    assert isinstance(oracle, WeightedProblem)
+    return weighted_trajectory(oracle.order, trial.lr, outcomes)
 
 
 def weighted_trajectory(

@@ -85,6 +85,11 @@ def _passes(result: Mapping[str, Any], of_library: bool) -> bool:
     return all(stage["ok"] for stage in stages if (stage["name"] in RUN_CHECKS) == of_library)
 
 
+def _is_judged(result: Mapping[str, Any]) -> bool:
+    """Return whether `bench verify` also tested the trial's claim."""
+    return any(stage["name"] not in RUN_CHECKS for stage in result["stages"])
+
+
 def trial_counts(entries: Sequence[Mapping[str, Any]]) -> list[Count]:
     """Count the checks of `bench verify`, given the theorems of its report."""
     runs = [run for entry in entries for run in entry["mpi"]["runs"]]
@@ -96,12 +101,12 @@ def trial_counts(entries: Sequence[Mapping[str, Any]]) -> list[Count]:
             "library runs under MPI equal the simulator and their recursions",
         ),
         Count.of(
-            (_passes(run, of_library=False) for run in runs),
-            "trials of these recursions meet every inequality of their proofs",
+            (_passes(run, of_library=False) for run in runs if _is_judged(run)),
+            "asynchronous trials meet every line of their proofs in the library's form",
         ),
         Count.of(
-            (control["ok"] for control in controls),
-            "negative controls (runs with a deliberate fault) fail as they must",
+            (control["ok"] for control in controls if _is_judged(control)),
+            "negative controls (runs with a deliberate fault) fail in that form too",
         ),
     ]
 
@@ -197,9 +202,6 @@ class Results:
         _, lines, searches, _, mutants, _ = theory_counts(self.reports)
         runs = [run for entry in self.entries for run in entry["mpi"]["runs"]]
         controls = [control.ok for report in self.reports for control in report.controls]
-        controls += [
-            control["ok"] for entry in self.entries for control in entry["mpi"]["controls"]
-        ]
         others = [self.tasks[name] for name in self.lemmas + self.other_checks]
 
         counts = [

@@ -23,10 +23,11 @@ from theory.catalogue.asynchronous import THEOREM, convex, nonconvex
 from theory.common.choices import ISOTROPIC, NONCONVEX
 from theory.common.evaluation import CompiledExpression
 from theory.curves.weights import gradient_weights
-from theory.testbed.measured import TOLERANCE, Trajectory
+from theory.testbed.measured import Trajectory
+from theory.testbed.recursions import algorithms
+from theory.testbed.trial import Trial
 from theory.testbed.weights import GradientWeights, WeightedProblem
 from theory.theorem import Theorem
-from theory.verify.error_rate import SEEDS_WITHOUT_RANDOMNESS
 from theory.verify.stages import evaluate
 from theory.verify.vacuous import Vacuous, is_vacuous
 
@@ -45,6 +46,7 @@ TIMINGS: dict[str, Timing] = {
     "one slow worker": lambda worker, step: 1.0 if worker else 4.0,
 }
 NETWORK = Network(0.3, 0.0)  # a latency at which messages are often a round late, or cross
+TOLERANCE = 1e-12
 WORKERS = 4
 ROUNDS = 128
 STEP_SIZE = 0.05  # near the one with the least bound
@@ -52,6 +54,13 @@ STEP_SIZE = 0.05  # near the one with the least bound
 OPTIONS = {"d": 2, "sigma2": 0.0, "zeta2": 0.1}
 # These do not assume bounded gradients, and so they run on a quadratic.
 WITHOUT_BOUNDED_GRADIENTS = (nonconvex.THEOREM, *convex.THEOREMS)
+# The axiom of each proof that bounds how far a gradient's model is from the virtual one.
+DELAY_CHECKS = {
+    "async-weighted": "gradient_combination",
+    "async-nonconvex": "read_gain",
+    "async-convex": "read_gain",
+    "async-sc-gap": "weighted_read_gain",
+}
 
 
 def library_run(
@@ -68,7 +77,7 @@ def library_run(
     order = order_of(algorithm, simulated.event_log, ROUNDS)
     assert order is not None
     weights = gradient_weights(algorithm, order, ROUNDS)
-    outcomes = [Outcome.of(job, simulated, None, None)] * SEEDS_WITHOUT_RANDOMNESS
+    outcomes = [Outcome.of(job, simulated, None, None)]
     return weighted_trajectory(weights, step_size / WORKERS, outcomes), weights
 
 
@@ -85,11 +94,21 @@ def failed_checks(
 ) -> list[str]:
     """Return the assumptions and inequalities of the theorem that a run violates."""
     oracle = _oracle(order, objective)
-    results = evaluate(theorem.name, run, oracle, oracle.constants | {"gam": gam})
+    trial = Trial(
+        theorem.name,
+        objective,
+        WORKERS,
+        len(order.weights),
+        gam,
+        algorithm=algorithms.StaleGossip(),
+    )
+    results = evaluate(trial, trajectory=run, oracle=oracle)
     holds = {result.name: result.ok for result in results}
 
     models = oracle.x0 - gam * np.tril(order.coefficients, -1) @ run.gradients[:, :, 0]
     holds["reads"] = np.abs(models - run.query_points[:, :, 0]).max() <= TOLERANCE
+    final = oracle.x0 - gam * order.weights @ run.gradients[:, :, 0]
+    holds["final model"] = np.abs(final - run.virtual_iterates[:, -1]).max() <= TOLERANCE
     holds["weights"] = bool(order.weights.min() >= -TOLERANCE)
     return [name for name, ok in holds.items() if not ok]
 
@@ -104,7 +123,7 @@ def _verdict(
     for theorem in theorems:
         failed = failed_checks(run, order, theorem, objective, gam)
         failures += [f"{theorem.name}: {check} failed" for check in failed]
-        if "perturbation" not in failed_checks(run, fresh, theorem, objective, gam):
+        if DELAY_CHECKS[theorem.name] not in failed_checks(run, fresh, theorem, objective, gam):
             failures.append(f"{theorem.name}: constants that ignore the delays were not detected")
 
     oracle = _oracle(order, objective)

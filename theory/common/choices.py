@@ -16,12 +16,9 @@ ONE_STRAGGLER = "slow"
 STALEST_VIEWS = "oldest"
 ONLY_WORKER_0 = "first"
 
-# Gossip algorithms.
+# The order of a step of gossip.
 STEP_THEN_MIX = "atc"  # adapt, then combine
 MIX_THEN_STEP = "cta"  # combine, then adapt
-PUSH_SUM = "share"
-STALE_GOSSIP = "stale"  # under SSP; a step is one gradient
-PAIRWISE = "pairs"  # a random worker steps, then a random pair averages
 
 # Topologies. In push-sum, a worker splits its mass equally among itself and its out-neighbours.
 DISCONNECTED = "alone"  # W = I

@@ -43,9 +43,15 @@ _INTEGERS = [
 
 
 class Evaluator:
-    """The values of a derivation's names on one run; an undefined name raises `ProofError`."""
+    """The values of a derivation's names on one run; an undefined name raises `ProofError`.
 
-    def __init__(self, setting: ProofSetting, facts: Facts, run: SimulatedRun) -> None:
+    A run that `is_generic` stands for all others. A term that could hide an error there raises too.
+    """
+
+    def __init__(
+        self, setting: ProofSetting, facts: Facts, run: SimulatedRun, *, is_generic: bool = True
+    ) -> None:
+        self._is_generic = is_generic
         self.setting = setting
         self.facts = facts
         self.run = run
@@ -95,24 +101,26 @@ class Evaluator:
             )
         if expression.is_Number and expression.is_finite:
             if max(map(abs, sp.Rational(expression).as_numer_denom())) > _MAX_MAGNITUDE:
-                raise ProofError(f"{expression} has too many digits to be tested on a run")
+                self._refuse_if_generic(f"{expression} has too many digits")
             return float(expression)
 
         if any(
             expression.count(x) > _MAX_OCCURRENCES
             for x in expression.free_symbols.intersection(_INTEGERS)
         ):
-            raise ProofError(
-                f"{expression} repeats an integer parameter too often to be tested on runs"
-            )
+            self._refuse_if_generic(f"{expression} repeats an integer parameter too often")
         if expression.func not in _OPERATIONS:
             raise ProofError(f"{expression} has no value on a run")
 
         with np.errstate(all="ignore"):  # NaN equals nothing
             value = _OPERATIONS[expression.func](*map(self._evaluate, expression.args))
         if 0 < np.abs(value).max() < 1 / _MAX_MAGNITUDE or np.abs(value).max() > _MAX_MAGNITUDE:
-            raise ProofError(f"{expression} is too small or too large to be tested on a run")
+            self._refuse_if_generic(f"{expression} is too small or too large")
         return value
+
+    def _refuse_if_generic(self, reason: str) -> None:
+        if self._is_generic:
+            raise ProofError(f"{reason} to be tested on runs")
 
     def _look_up(self, name: Base | Scalar) -> Array:
         """Return the value of a name, as the setting or else the proof defines it."""
@@ -121,8 +129,8 @@ class Evaluator:
             value = self.setting.notation[name.name].value(self.run)
         elif name in definitions:
             value = self(definitions[name])
-            if TOLERANCE / 100 < np.abs(value).max() < 1 / _MAX_MAGNITUDE:
-                raise ProofError(f"{name} is too small to be tested on a run")
+            if TOLERANCE / 100 < np.abs(value).max(initial=0) < 1 / _MAX_MAGNITUDE:
+                self._refuse_if_generic(f"{name} is too small")
         elif isinstance(name, Base) and name._replace(part="whole") in definitions:
             value = self(name._replace(part="whole"))
         else:
@@ -195,34 +203,27 @@ class Evaluator:
         steps = run.t[self.steps - run.trial.H : self.steps]
         for t in steps:
             event_step = int(run.last_step[t]) if event == "compression" else int(t)
-            event_step -= (
-                run.trial.ssp_staleness or 0
-            )  # a read of s rounds earlier may come later in time
+            event_step -= run.trial.lead  # a read of s rounds ago may come later
 
             # How many steps after the event each recorded array depends on it.
-            lags = {"query_points": int(not run.trial.ssp_staleness), "decompressed": 0}
+            lags = {"query_points": int(not run.trial.lead), "decompressed": 0}
             lags |= {"virtual_iterates": 1, "residuals": 1}
             lags |= dict.fromkeys(("gradients", "inputs"), int(event == "compression"))
-            masked = {
-                x: _nan_from(getattr(run.trajectory, x), event_step + lag)
-                for x, lag in lags.items()
-            }
+            masked = {x: _nan_from(run, x, event_step + lag) for x, lag in lags.items()}
+            if event == "noise" and (draws := run.trajectory.draws) is not None:
+                # The draws may be indices, so repeat earlier ones instead.
+                repeated = draws[run.seed_index, run.t - (run.t >= event_step)]
+                masked["draws"] = np.broadcast_to(repeated, draws.shape)
             past = replace(run, trajectory=replace(run.trajectory, **masked))
-            if event == "noise":  # the draws may be indices, so change them instead
-                past = replace(
-                    past,
-                    draws=np.concatenate((run.draws[:event_step], run.draws[event_step - 1 : -1])),
-                )
-            if not self.equal(
-                vector, Evaluator(self.setting, self.facts, past)(vector), run.t == t
-            ):
+            in_past = Evaluator(self.setting, self.facts, past, is_generic=self._is_generic)
+            if not self.equal(vector, in_past(vector), run.t == t):
                 return False
         return True
 
 
-def _nan_from(recorded: Array | None, step: int) -> Any:
-    if recorded is None:
+def _nan_from(run: SimulatedRun, name: str, step: int) -> Any:
+    if (recorded := getattr(run.trajectory, name)) is None:
         return None
-    masked = recorded.copy()
-    masked[:, step:] = np.nan
-    return masked
+    masked = recorded[run.seed_index].copy()
+    masked[step:] = np.nan
+    return np.broadcast_to(masked, recorded.shape)

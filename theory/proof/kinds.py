@@ -4,13 +4,29 @@ An axiom's vectors mean different things in different recursions. The mean gradi
 example, is that of all workers in synchronous SGD, and that of one worker in stale gossip.
 
 No set here means "all kinds". So a new kind has no axioms until they are declared for it, and a
-recursion with a new option has no kind.
+new algorithm, or a recursion with a new option, has no kind.
 """
 
 from dataclasses import fields
 from enum import Enum
 
 from theory.common import choices
+from theory.testbed.recursions.algorithms import (
+    D2,
+    DCD,
+    Choco,
+    DoubleSqueeze,
+    ElasticAveraging,
+    GradientTracking,
+    MeanGradient,
+    Pairwise,
+    PushSum,
+    Server,
+    SSPRounds,
+    StaleGossip,
+    StaleViews,
+    Synchronous,
+)
 from theory.testbed.trial import Trial
 
 
@@ -52,52 +68,39 @@ WHOLE_OBJECTIVE = GENERAL - {SettingKind.WEIGHTED}
 FRESH_NOISE = WITH_GRADIENTS - {SettingKind.FROZEN_NOISE}
 INDEPENDENT_WORKERS = WITH_GRADIENTS - {SettingKind.SHARED_NOISE}
 
-# The fields of a trial that any setting may change, and the further ones of each recursion.
-_COMMON = {"theorem", "problem", "options", "n", "T", "lr", "seeds", "draws", "noise", "gossip"}
-_COMPRESSION = {"compressor", "k", "residual_weight", "masks"}
-_ARRIVALS = {"speeds", "as_implemented"}
-_STALE_GOSSIP_FIELDS = {"staleness", "topology", "unit_mean_weights", *_ARRIVALS}
-_SYNCHRONOUS_FIELDS = {
-    *("H", "warmup", "delay", "topology", "moving_rate", "initialization"),
-    *("optimizer", "clip", "momentum", "step_offset", "shift_step_size", "server_k"),
-    *_COMPRESSION,
-    *_ARRIVALS,
-}
-_SYNCHRONOUS_GOSSIP = {
-    *(choices.STEP_THEN_MIX, choices.MIX_THEN_STEP, choices.PUSH_SUM),
-    *("d2", "tracking", "choco", "dcd"),
-}
+_SYNCHRONOUS = {Synchronous, MeanGradient, DoubleSqueeze, ElasticAveraging, PushSum}
+_SYNCHRONOUS |= {Choco, DCD, D2, GradientTracking}
+_KNOWN_FIELDS = """theorem problem options n T lr algorithm seeds draws noise as_implemented H warmup
+topology gossip initialization step_offset momentum optimizer clip compressor k masks
+residual_weight delay staleness speeds""".split()
 CORRELATED_NOISE = {"shared": SettingKind.SHARED_NOISE, "frozen": SettingKind.FROZEN_NOISE}
 
 
 def kind_of(trial: Trial, identical: bool) -> SettingKind | None:
     """Return the kind of a trial's recursion, if it has one; with `identical`, all f_i = f."""
-    changed = {x.name for x in fields(trial) if getattr(trial, x.name) != x.default} - _COMMON
+    if any(
+        getattr(trial, x.name) != x.default for x in fields(trial) if x.name not in _KNOWN_FIELDS
+    ):
+        return None
     has_independent_noise = trial.noise in (choices.INDEPENDENT, "skewed")
-
-    if trial.gossip in _SYNCHRONOUS_GOSSIP and changed <= _SYNCHRONOUS_FIELDS:
-        if trial.initialization == choices.DISTINCT_STARTS:
+    if type(trial.algorithm) in _SYNCHRONOUS:
+        if trial.only_averages:
             return SettingKind.AVERAGING
-        if has_independent_noise:
-            return SettingKind.SYNCHRONOUS
-        return CORRELATED_NOISE.get(trial.noise)
+        return (
+            SettingKind.SYNCHRONOUS if has_independent_noise else CORRELATED_NOISE.get(trial.noise)
+        )
     if not has_independent_noise:
         return None
 
-    match trial.gossip:
-        case choices.PAIRWISE if changed <= {"topology"}:
+    match trial.algorithm:
+        case Pairwise() if trial.speeds == Trial.speeds and not trial.as_implemented:
             return SettingKind.PAIRWISE
-        case choices.STALE_GOSSIP if changed <= _STALE_GOSSIP_FIELDS:
+        case StaleGossip():
             return SettingKind.WEIGHTED_IID if identical else SettingKind.WEIGHTED
-        case choices.STEP_THEN_MIX if changed <= {"ssp_staleness", *_ARRIVALS}:
+        case SSPRounds():
             return SettingKind.SSP_ROUNDS
-        case choices.STEP_THEN_MIX if changed <= {
-            "staleness",
-            "step_offset",
-            *_COMPRESSION,
-            *_ARRIVALS,
-        }:
+        case Server():
             return SettingKind.SERVER
-        case choices.STEP_THEN_MIX if changed <= {"staleness", "sqrt_schedule", *_ARRIVALS}:
+        case StaleViews():
             return SettingKind.STALE_VIEWS
     return None

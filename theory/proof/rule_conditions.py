@@ -16,17 +16,13 @@ from theory.symbols import H, T, warmup_steps
 side_condition("definition", "value", text="{0} = {1}")(Evaluator.equal)
 
 
-def _has_rounds(ev: Evaluator) -> bool:
-    return "H" in ev.setting.parameters
-
-
-side_condition("round_length", text="a round has H steps")(_has_rounds)
+side_condition("round_length", text="a round has H steps")(lambda ev: ev.setting.has_rounds)
 
 
 def ends_with_full_round(ev: Evaluator) -> bool:
     """Return whether the theorem's conditions make the run end with a complete round."""
     steps = T - (warmup_steps if ev.run.trial.warmup else 0)
-    return _has_rounds(ev) and sp.Eq(sp.Mod(steps, H), 0) in ev.facts.domain.conditions
+    return ev.setting.has_rounds and sp.Eq(sp.Mod(steps, H), 0) in ev.facts.domain.conditions
 
 
 @side_condition("next_step", text="{after} is {before} after one step of the recursion")
@@ -42,7 +38,9 @@ def _next_round(ev: Evaluator, before: Atom, after: Atom) -> bool:
 
 @side_condition("next_local_step", text="within a round, {after} is {before} after one step")
 def _next_local_step(ev: Evaluator, before: Atom, after: Atom) -> bool:
-    return _has_rounds(ev) and ev.equal(after, next_step(ev(before)), ev.run.t < ev.run.last_step)
+    return ev.setting.has_rounds and ev.equal(
+        after, next_step(ev(before)), ev.run.t < ev.run.last_step
+    )
 
 
 @side_condition("start", text="{before} starts from at most {start}")
@@ -111,7 +109,7 @@ def _next_in_window(ev: Evaluator, before: Atom, after: Atom) -> bool:
     """Both need the axes (j, step, worker, coordinate); j is the place in the delay window."""
     u = ev(before)
     v = ev(after)
-    return u.ndim == 4 and u.shape == v.shape and ev.equal(u[0], 0) and ev.equal(u[1:], v[:-1])
+    return u.ndim == 4 and u.shape == v.shape and ev.equal(u[:1], 0) and ev.equal(u[1:], v[:-1])
 
 
 @side_condition("window_length", text="j takes {steps} values")
@@ -136,7 +134,9 @@ def _warm_up(ev: Evaluator, atom: Atom, warmup: sp.Expr) -> bool:
 def _communication(ev: Evaluator, local: Atom, final: Atom, before: Atom, after: Atom) -> bool:
     run = ev.run
     change = run.scalar(run.t == run.last_step) * (ev(after) - ev(before))
-    return _has_rounds(ev) and not run.trial.warmup and ev.equal(ev(final) - ev(local), change)
+    return (
+        ev.setting.has_rounds and not run.trial.warmup and ev.equal(ev(final) - ev(local), change)
+    )
 
 
 @side_condition(

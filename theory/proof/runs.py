@@ -14,17 +14,20 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from theory.common import choices
-from theory.communication.mixing import TIME_VARYING, period_matrices
 from theory.proof.facts import ProofError
 from theory.testbed import Problem
 from theory.testbed.graph_constants import (
-    COMPRESSED_GOSSIP,
     graph_and_consensus_step,
+    mixing_matrices,
     perron_vector,
-    push_sum_matrix,
 )
 from theory.testbed.measured import Trajectory
+from theory.testbed.recursions.algorithms import (
+    DCD,
+    Choco,
+    Pairwise,
+    SSPRounds,
+)
 from theory.testbed.recursions.delayed import arrival_schedules
 from theory.testbed.recursions.events import Delays
 from theory.testbed.recursions.servers import visible_updates
@@ -37,7 +40,7 @@ Array = NDArray[Any]
 
 def mean(u: Array) -> Array:
     """Return the mean over workers."""
-    return np.asarray(u.mean(axis=-2, keepdims=True))
+    return np.asarray(np.einsum("...ij->...j", u)[..., None, :] / u.shape[-2])
 
 
 def deviation(u: Array) -> Array:
@@ -47,7 +50,8 @@ def deviation(u: Array) -> Array:
 
 def dot(u: Array, v: Array) -> Array:
     """Return the inner product, averaged over workers."""
-    return mean((u * v).sum(axis=-1, keepdims=True))
+    products = np.einsum("...ij,...ij->...", u, v)[..., None, None]
+    return np.asarray(products / max(u.shape[-2], v.shape[-2]))
 
 
 def sq_norm(u: Array) -> Array:
@@ -69,14 +73,17 @@ def earlier(u: Array, steps: int = 1) -> Array:
 
 @dataclass(frozen=True)
 class SimulatedRun:
-    """One seed of a trial, with the gradients' random `draws` and the symbols' `values`."""
+    """One seed of a trial, with the symbols' `values`.
+
+    With `has_rounds`, the proof is about rounds of H steps, even if this run has H = 1.
+    """
 
     trial: Trial
     oracle: Problem
     trajectory: Trajectory
-    draws: Array
     values: Mapping[str, float]
     seed_index: int = 0
+    has_rounds: bool = False
 
     def _recorded(self, name: str, default: Array | None = None) -> Array:
         by_seed = getattr(self.trajectory, name)
@@ -124,6 +131,8 @@ class SimulatedRun:
 
     def momentum(self, u: Array) -> Array:
         """Return m before each step of m <- mom m + u, from 0."""
+        if not self.trial.momentum:
+            return earlier(u)
         return self.iterate(np.zeros_like(u[0]), lambda m, t: self.trial.momentum * m + u[t])
 
     # --- models and gradients ---
@@ -180,7 +189,8 @@ class SimulatedRun:
 
     def sample_grads(self, point: Array) -> Array:
         """Return the stochastic gradients at `point`, with each step's random draws."""
-        return self.oracle.stochastic_grads(np.broadcast_to(point, self.query.shape), self.draws)
+        points = np.broadcast_to(point, self.query.shape)
+        return self.oracle.stochastic_grads(points, self._recorded("draws"))
 
     @cached_property
     def g_exact(self) -> Array:
@@ -195,7 +205,7 @@ class SimulatedRun:
     @cached_property
     def g_sampled(self) -> Array:
         """The stochastic gradients of all workers."""
-        pairwise = self.trial.gossip == choices.PAIRWISE
+        pairwise = isinstance(self.trial.algorithm, Pairwise)
         return self.sample_grads(self.query) if pairwise else self.g_applied
 
     @cached_property
@@ -210,17 +220,22 @@ class SimulatedRun:
         """The gradients as the receivers reconstruct them."""
         return self._recorded("decompressed", self.g_sampled)
 
+    @property
+    def compresses_updates(self) -> bool:
+        """Whether the compressor's vectors are a round's change of the model, or else gradients."""
+        return self.has_rounds or self.trial.H > 1
+
     @cached_property
     def compressor_inputs(self) -> Array:
-        """The compressor inputs: gradients or, with local steps, model updates."""
+        """The compressor's inputs."""
         inputs = self._recorded("inputs", self.g_sampled)
-        return inputs if self.trial.H == 1 else self.lr * self.round_end(inputs)
+        return self.lr * self.round_end(inputs) if self.compresses_updates else inputs
 
     @cached_property
     def compression_errors(self) -> Array:
-        """The compression errors of the gradients or, with local steps, of the models."""
+        """The compressor's outputs less its inputs."""
         errors: Array = self.decompressed - self.g_sampled
-        return errors if self.trial.H == 1 else -self.lr * self.round_end(errors)
+        return -self.lr * self.round_end(errors) if self.compresses_updates else errors
 
     # --- graphs ---
 
@@ -229,9 +244,9 @@ class SimulatedRun:
         """One period of mixing matrices, without the consensus step size."""
         name = self.trial.topology
         n = self.query.shape[1]
-        if self.trial.gossip in COMPRESSED_GOSSIP:
+        if isinstance(self.trial.algorithm, Choco | DCD):
             name, _ = graph_and_consensus_step(name)
-        return period_matrices(name, n) if name in TIME_VARYING else (push_sum_matrix(name, n),)
+        return mixing_matrices(name, n)
 
     def mix(self, u: Array, ago: int = 0) -> Array:
         """Return W u, with the matrix of `ago` steps earlier."""
@@ -261,7 +276,7 @@ class SimulatedRun:
     @cached_property
     def delays(self) -> Array:
         """The delay of each step's gradient, (steps,)."""
-        max_delay = self.trial.ssp_staleness or self.trial.delay
+        max_delay = self.trial.lead or self.trial.delay
         return self._recorded("delays", np.minimum(self.t, max_delay))
 
     @cached_property
@@ -275,12 +290,12 @@ class SimulatedRun:
 
     def window(self, u: Array, length: int) -> Array:
         """Return the values since the read, with leading zeros up to `length` terms."""
-        delays = self.scalar(self.delays)
-        return np.stack([np.where(j <= delays, earlier(u, j), 0) for j in range(length, 0, -1)])
+        ago = np.arange(length, 0, -1)[:, None]
+        return np.where((ago <= self.delays)[..., None, None], u[(self.t - ago) % len(u)], 0)
 
     def window_sum(self, u: Array) -> Array:
         """Return the sum of the values since the read."""
-        return np.asarray(self.window(u, self.delays.max() + 1).sum(axis=0))
+        return np.asarray(self.window(u, self.delays.max()).sum(axis=0))
 
     @cached_property
     def senders(self) -> Array:
@@ -291,9 +306,9 @@ class SimulatedRun:
     @cached_property
     def nearby_rounds(self) -> Array:
         """The rounds t - s .. t + s, in which an SSP read can differ from v; (2 s + 1, steps)."""
-        if (s := self.trial.ssp_staleness) is None:
+        if not isinstance(self.trial.algorithm, SSPRounds):
             raise ProofError("the recursion has no rounds with a bounded lead")
-        return np.asarray(self.t + np.arange(-s, s + 1)[:, None])
+        return np.asarray(self.t + np.arange(-self.trial.lead, self.trial.lead + 1)[:, None])
 
     @cached_property
     def nearby_gradients(self) -> Array:
@@ -308,22 +323,17 @@ class SimulatedRun:
         """The part of the mean of `nearby_gradients` that a worker has read, minus that in v."""
         rounds = self.nearby_rounds[..., None, None, None]
         _, n, d = self.query.shape
-        in_read = rounds < visible_updates(self.trial, self.trial.seed_range[self.seed_index], d)[
-            1
-        ].reshape(-1, n, n, d)
+        _, visible = visible_updates(self.trial, self.trial.seed_range[self.seed_index], d)
+        in_read = rounds < visible.reshape(-1, n, n, d)
         masks = in_read.astype(int) - (rounds < self.t[:, None, None, None])
         return np.asarray((masks * self.nearby_gradients[:, :, None]).mean(axis=3))
-
-    @property
-    def has_stale_views(self) -> bool:
-        """Whether the steps are numbered by clock and worker, and not in the order of time."""
-        return self.trial.sqrt_schedule is not None
 
     @cached_property
     def view_difference(self) -> Array:
         """Entry (t, u) is 1 if update u is only in x_t, and -1 if it is only in the view y_t."""
         clock, worker = np.divmod(self.t, self.trial.n)
-        visible = clock < views_of(self.trial)[self.seed_index].visible[:, worker]
+        views = views_of(self.trial.with_fault())[self.seed_index]
+        visible = clock < views.visible[:, worker]
         return np.asarray((self.t < self.t[:, None]).astype(float) - visible)
 
     # --- weights ---

@@ -46,6 +46,9 @@ from theory.symbols import (
     tau,
     w,
 )
+from theory.testbed.recursions.algorithms import (
+    ElasticAveraging,
+)
 from theory.theorem import Theorem
 lazy from theory.communication import cost
 
@@ -167,7 +170,7 @@ def _systems(theorem: Theorem) -> Iterator[tuple[str, str, Substitution]]:
     """Yield the architectures and synchronizations that a theorem covers."""
     assumes = theorem.assumes
     symbols = theorem.symbol_names
-    if theorem.setting and "moving_rate" in theorem.setting.trial_fields:
+    if theorem.setting and isinstance(theorem.setting.algorithm, ElasticAveraging):
         return  # EASGD has no row in this taxonomy
     if Assumption.SERVER_CONTRACTION in assumes:
         return  # nor have compressed replies

@@ -22,7 +22,7 @@ from typing import Any
 import numpy as np
 
 from theory.common import choices
-from theory.testbed.base import Floats, Oracle
+from theory.testbed.base import Floats
 from theory.testbed.base import Problem as Problem
 from theory.testbed.heterogeneous import HeterogeneousQuadratic, hessians_and_centres
 from theory.testbed.least_squares import LeastSquares, synthetic_rows
@@ -30,7 +30,7 @@ from theory.testbed.synthetic import Huber, NonConvex, PseudoHuber, Quadratic, S
 from theory.testbed.synthetic import linear_terms as linear_terms
 
 __all__ = ["Floats", "Huber", "LeastSquares", "NonConvex", "OPTIONS"]
-__all__ += ["Oracle", "PseudoHuber", "Quadratic", "Synthetic", "problem", "linear_terms"]
+__all__ += ["PseudoHuber", "Quadratic", "Synthetic", "problem", "linear_terms"]
 
 _COMMON_OPTIONS = {"sigma2", "zeta2", "radius"}
 OPTIONS: dict[str, set[str]] = {

@@ -1,7 +1,7 @@
-"""The oracle protocol and the base class of the test problems."""
+"""The base class of the test problems."""
 
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -9,27 +9,6 @@ from numpy.typing import NDArray
 from theory.common import choices
 
 type Floats = NDArray[np.float64]
-
-
-class Oracle(Protocol):
-    """Exact, noise-free function values and gradients, as the checks require."""
-
-    @property
-    def optimum(self) -> Floats | None:
-        """The minimiser x* of f, (d,); None if it is unknown or not unique."""
-
-    @property
-    def f_star(self) -> float:
-        """The infimum of f."""
-
-    def value(self, v: Floats) -> Floats:
-        """Return f(v): (..., d) -> (...)."""
-
-    def gradient(self, v: Floats) -> Floats:
-        """Return grad f(v): (..., d) -> (..., d)."""
-
-    def gradients(self, y: Floats) -> Floats:
-        """Return grad f_i(y_i) of every worker: (..., n, d) -> (..., n, d)."""
 
 
 @dataclass(frozen=True)

@@ -7,15 +7,15 @@ import numpy as np
 from theory.common import choices
 from theory.common.choices import CONSENSUS_STEP, LAPLACIAN_NORM
 from theory.communication.mixing import (
+    TIME_VARYING,
     distance_from_identity,
     lam,
     mixing_matrix,
+    period_matrices,
     smallest_eigenvalue,
 )
 from theory.testbed import Floats
 
-COMPRESSED_GOSSIP = ("choco", "dcd")
-CORRECTED_GOSSIP = ("d2", "tracking")
 WEIGHT_ROUNDS = 200  # enough rounds for the push-sum weights to converge
 
 
@@ -66,6 +66,12 @@ def push_sum_matrix(topology: str, n: int) -> Floats:
         return mixing_matrix(topology, n)
     p: Floats = adjacency / adjacency.sum(axis=0)
     return p
+
+
+def mixing_matrices(topology: str, n: int) -> tuple[Floats, ...]:
+    """Return one period of the matrices of any topology, push-sum's included."""
+    is_varying = topology in TIME_VARYING
+    return period_matrices(topology, n) if is_varying else (push_sum_matrix(topology, n),)
 
 
 def perron_vector(p: Floats) -> Floats:

@@ -89,6 +89,11 @@ class GradientWeights:
         """Return sum_{l<t} pi_l u_l for t = 0 .. T: (..., T, d) -> (..., T + 1, d)."""
         return np.insert(np.cumsum(self.weights[:, None] * vectors, axis=-2), 0, 0, axis=-2)
 
+    def moments(self, steps: int) -> dict[str, float]:
+        """Return pi1 and pi2: the mean and the mean square of the first `steps` weights."""
+        weights = self.weights[:steps]
+        return {"pi1": float(weights.mean()), "pi2": float(np.mean(weights**2))}
+
     @cached_property
     def constants(self) -> dict[str, float]:
         """The constants by symbol name."""
@@ -96,8 +101,7 @@ class GradientWeights:
         return {
             choices.NUM_WORKERS: n,
             "T": len(self.weights),
-            "pi1": float(self.weights.mean()),
-            "pi2": float(np.mean(self.weights**2)),
+            **self.moments(len(self.weights)),
             "pimax": float(self.weights.max()),
             "Rw": float(np.abs(self.read_errors).sum(axis=1).max() / n),
             "Dw": float(np.abs(self.surplus).sum(axis=1).max() / n),

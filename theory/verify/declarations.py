@@ -22,7 +22,6 @@ import sympy as sp
 
 from theory.catalogue import THEOREMS
 from theory.catalogue.others import push_sum
-from theory.common.choices import PUSH_SUM
 from theory.common.positivity import Domain
 from theory.common.statistics import t_quantile
 from theory.common.weighted_mean import weighted_mean
@@ -36,6 +35,9 @@ from theory.proof.kinds import CORRELATED_NOISE, SettingKind, kind_of
 from theory.proof.runs import Array, SimulatedRun, deviation
 from theory.proof.setting import SGD, ProofSetting, SymbolDef, gap_at
 from theory.statement import Assumption
+from theory.testbed.recursions.algorithms import (
+    PushSum,
+)
 from theory.verify.check import run_derivation
 from theory.verify.uneven_runs import uneven_runs
 from theory.verify.witness import generic_runs
@@ -185,7 +187,7 @@ def _instances(axioms: Sequence[Axiom], kind: SettingKind) -> Iterator[tuple[Axi
         for axiom in axioms:
             applies = is_psd or Assumption.PSD_MIXING not in axiom.assumptions
             if axiom.assumptions & _PUSH_SUM_ASSUMPTIONS:
-                applies = generic.trial.gossip == PUSH_SUM
+                applies = isinstance(generic.trial.algorithm, PushSum)
             if not applies or is_informative.get(axiom.name):
                 continue
 

@@ -12,7 +12,7 @@ from theory import symbols
 from theory.common import choices
 from theory.proof.runs import SimulatedRun, deviation, sq_norm
 from theory.testbed import Problem
-from theory.testbed.recursions.simulate import gradient_draws, simulate
+from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 from theory.verify.witness import GenericProblem
 
@@ -59,7 +59,7 @@ class _UnevenTrial(Trial):
             a=curvatures,
             b=SLOPE * deviation(curvatures),
         )
-        return self.weighted(problem) if self.gossip == choices.STALE_GOSSIP else problem
+        return self.with_weights(problem)
 
 
 def uneven_runs(generic: SimulatedRun, identical: bool) -> list[SimulatedRun]:
@@ -67,15 +67,14 @@ def uneven_runs(generic: SimulatedRun, identical: bool) -> list[SimulatedRun]:
     options = {"identical": identical, "sigma2": generic.oracle.constants.get("sigma2", 1.0)}
     trial = _UnevenTrial(**vars(generic.trial))
     trial = replace(trial, n=WORKERS, lr=STEP_SIZE, options=options, seeds=SEEDS, step_offset=None)
-    if trial.staleness is not None:  # a step is one gradient, and the run needs whole rounds
+    if trial.algorithm.takes_turns:  # a step is one gradient, and the run needs whole rounds
         trial = replace(trial, T=WORKERS * math.ceil(trial.T / WORKERS))
     oracle = trial.oracle()
     trajectory = simulate(trial)
-    draws = gradient_draws(replace(trial, n=oracle.n), oracle)
 
     # Without a server, one number bounds all statistics of the delays.
     values = trial.values() | {"T": generic.values["T"]}
-    if trial.staleness is None:
+    if not trial.algorithm.takes_turns:
         values |= dict.fromkeys(("tau", "taumax", "tauavg", "tauC"), generic.delays.max())
 
     # The objectives are strongly convex in the box that the runs stay in.
@@ -85,5 +84,6 @@ def uneven_runs(generic: SimulatedRun, identical: bool) -> list[SimulatedRun]:
     values.setdefault(choices.DISTANCE_BOUND, np.sqrt(DIMENSION / 2) * distances.max())
 
     return [
-        SimulatedRun(trial, oracle, trajectory, draws[seed], values, seed) for seed in range(SEEDS)
+        SimulatedRun(trial, oracle, trajectory, values, seed, generic.has_rounds)
+        for seed in range(SEEDS)
     ]

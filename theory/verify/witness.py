@@ -10,7 +10,7 @@ proof cannot be fitted to them: changing it changes them. The runs use `simulate
 import hashlib
 import math
 import random
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any
@@ -22,11 +22,15 @@ from theory.common import choices
 from theory.proof.facts import Facts, SquareRoot
 from theory.proof.forms import Form, Vector
 from theory.proof.runs import SimulatedRun, deviation, sq_norm
-from theory.proof.setting import ProofSetting
+from theory.proof.setting import ProofSetting, Value
 from theory.symbols import MEANING, workers, zeta2_star
 from theory.testbed import Floats, Problem, Synthetic
-from theory.testbed.recursions.simulate import gradient_draws, simulate
+from theory.testbed.recursions.algorithms import (
+    Pairwise,
+)
+from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
+from theory.testbed.weights import WeightedProblem
 
 _RUNS = 3
 _GRADIENT_NORM = 0.6  # a run's gradients fall through this; the first is stretched to a larger clip
@@ -42,6 +46,13 @@ _INTEGER_RANGES = {  # the evaluator limits how often a coefficient has each of 
 # The parameters that a run can take from a single point of the domain.
 _COUNTS = {workers.name, *_INTEGER_RANGES}
 _REALS = {"mom", "a", choices.CONSENSUS_STEP}
+
+# The vectors that give the workers' initial errors. Their norms are means over the workers.
+_INITIAL_ERRORS: dict[str, Value] = {
+    choices.INITIAL_GRAD_ERROR: lambda r: r.decompressed - r.g_exact,
+    choices.INITIAL_SPREAD: lambda r: r.query - r.virtual,
+    choices.INITIAL_MODEL_ERROR: lambda r: r.lr * r.compressor_inputs,
+}
 
 Fixed = tuple[tuple[str, float], ...]  # values of parameters, by name
 
@@ -97,8 +108,8 @@ class _GenericTrial(Trial):
             b=deviation(b),
             scale=values["scale"],
         )
-        if self.gossip == choices.STALE_GOSSIP:
-            return self.weighted(problem).with_shares(rng.dirichlet(np.ones(n)))
+        if isinstance(weighted := self.with_weights(problem), WeightedProblem):
+            return weighted.with_shares(rng.dirichlet(np.ones(n)))
         return problem
 
     def step_sizes(self) -> Floats:
@@ -163,7 +174,7 @@ def _run(
 
     fields = dict(setting.trial_fields)
     if asymmetric:  # nothing may rely on a symmetric W or an orthogonal residual
-        if fields.get("topology") == "ring" and fields.get("gossip") != choices.PAIRWISE:
+        if fields.get("topology") == "ring" and not isinstance(setting.algorithm, Pairwise):
             fields["topology"] = "exponential"
         if fields.get("compressor") == "topk":
             fields["compressor"] = "damped"
@@ -189,17 +200,22 @@ def _run(
         options = values | {"identical": identical, "sigma2": sigma2, "seed": rng.getrandbits(32)}
         options["scale"] = 1.0 if asymmetric else max(1.0, fields.get("clip", 0) / _GRADIENT_NORM)
         trial = _GenericTrial("", "generic", n, steps, values["gam"], options, seeds=1, **fields)
-    oracle = trial.oracle()
-    draws = gradient_draws(replace(trial, n=oracle.n), oracle)[0]
-    run = SimulatedRun(trial, oracle, simulate(trial), draws, values)
+    run = SimulatedRun(trial, trial.oracle(), simulate(trial), values, 0, setting.has_rounds)
 
     # The symbols that describe the start get their values from the run.
     initial = {
         "Delta": run.gap(run.virtual),
         "R2": sq_norm(run.virtual - run.x_star),
         zeta2_star.name: sq_norm(run.worker_grads(run.x_star)),
-        choices.INITIAL_GRAD_ERROR: sq_norm(run.decompressed - run.g_exact),
-        choices.INITIAL_SPREAD: np.sqrt(sq_norm(run.query - run.virtual)),  # per worker
-        choices.INITIAL_MODEL_ERROR: np.sqrt(sq_norm(run.lr * run.compressor_inputs)),
     }
-    return replace(run, values=values | {x: u[0].item() for x, u in initial.items()})
+    values |= {name: by_step[0].item() for name, by_step in initial.items()}
+    return replace(run, values=values | initial_errors([run], _INITIAL_ERRORS))
+
+
+def initial_errors(runs: Sequence[SimulatedRun], names: Collection[str]) -> dict[str, float]:
+    """Return those of G0, C0 and B0 that are among `names`, in expectation over the runs."""
+    found = {}
+    for name in _INITIAL_ERRORS.keys() & names:
+        square = float(np.mean([sq_norm(_INITIAL_ERRORS[name](run)[0]) for run in runs]))
+        found[name] = square if name == choices.INITIAL_GRAD_ERROR else math.sqrt(square)
+    return found

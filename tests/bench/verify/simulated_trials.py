@@ -7,11 +7,10 @@ from bench.harness.jobs import Job
 from bench.verify import execution
 from bench.verify.judging import judge_run
 from bench.verify.runs import build
-from bench.verify.selection import shortened, trial_specs
-from theory.verify.report import TrialResult
+from bench.verify.selection import library_trials, shortened
 from theory.verify.suite import TRIALS
 
-SPECS = trial_specs()
+SPECS = library_trials()
 UNUSED_SEEDS = count(1000)  # the command caches random numbers by seed, also those of a seeded bug
 
 
@@ -26,8 +25,7 @@ def library_result(index, spec=None, **changes):
     spec = spec or shortened(SPECS[index])
     job = Job(index, build(spec, next(UNUSED_SEEDS)), traced=True)
     outcome = execution.outcome_of(job, execution.simulate_or_explain(job), None)
-    trial = replace(TRIALS[index], as_implemented=True)
-    return judge_run(TrialResult(trial, (), None), spec, replace(outcome, **changes))
+    return judge_run(TRIALS[index], spec, replace(outcome, **changes))
 
 
 def failed(result):

@@ -8,7 +8,7 @@ import pickle
 import re
 import subprocess
 import sys
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 
 import numpy as np
 import pytest
@@ -19,9 +19,8 @@ from bench.verify import _read, execution
 from bench.verify.caching import with_cached_decoding
 from bench.verify.judging import judge_recursion, relative_errors
 from bench.verify.report import TheoremRow, report, table
-from bench.verify.runs import build, to_trajectory
+from bench.verify.runs import FORMS, build, to_trajectory
 from bench.verify.selection import SHORT_ROUNDS, select, shortened
-from bench.verify.spec import TrialSpec
 from bench.verify.stacking import separable
 from bench.verify.summary import trial_counts
 from mpiddl.architecture import pairwise
@@ -39,6 +38,8 @@ from mpiddl.variant import Variant
 from tests.bench.verify.simulated_trials import SPECS, failed, first, library_result
 from tests.launcher import environment
 from theory.testbed.measured import CheckResult, Trajectory
+from theory.testbed.recursions import algorithms
+from theory.testbed.recursions.simulate import RECURSIONS
 from theory.verify.report import TrialResult
 from theory.verify.suite import TRIALS
 
@@ -93,10 +94,10 @@ def skip_the_partner(patch):
     [
         (scale_gradient, first(problem="nc", n=4)),
         (share_noise, first(problem="nc", n=4)),
-        (share_masks, first(compressor="randk", n=4, gossip="atc")),
+        (share_masks, first(compressor="randk", n=4, algorithm=algorithms.Synchronous())),
         (round_to_nearest, first(compressor="qsgd", n=4)),
-        (prefer_one_partner, first(gossip="pairs", n=4)),
-        (skip_the_partner, first(gossip="pairs", n=4)),
+        (prefer_one_partner, first(algorithm=algorithms.Pairwise(), n=4)),
+        (skip_the_partner, first(algorithm=algorithms.Pairwise(), n=4)),
     ],
 )
 def test_a_library_bug_departs_from_the_recursion(monkeypatch, seed_bug, index):
@@ -121,7 +122,7 @@ def test_a_late_bug_is_detected_by_a_run_of_whole_length(monkeypatch):
 
 def test_a_negative_control_fails_if_the_library_departs_from_its_recursion(monkeypatch):
     index = KINDS["ef-sgd-nonconvex", "all workers draw the same noise"]
-    detected = (CheckResult("noise", 4, 4, 4, 1.0),)
+    detected = (CheckResult("independent", 4, 4, 4, 1.0),)
     assert replace(library_result(index), checks=detected).ok
     scale_gradient(monkeypatch)
     assert not replace(library_result(index), checks=detected).ok
@@ -147,10 +148,9 @@ def test_a_missing_array_or_a_nan_is_an_infinite_error():
 
 
 def test_the_seed_selects_the_runs_of_the_recursion():
-    trial = TRIALS[KINDS["qsgd-sc", None]]
+    trial = TRIALS[KINDS["ssp-convex", None]]
     once, again, other = (judge_recursion(trial, seed) for seed in (3, 3, 4))
-    assert once.checks == again.checks != other.checks
-    assert not set(once.trial.seed_range) & set(other.trial.seed_range)
+    assert once == again != other
 
 
 @pytest.mark.slow
@@ -178,11 +178,11 @@ def test_trials_run_the_components_of_the_library():
         ]
         if TRIALS[index].control is None:
             assert all(part.__module__.startswith("mpiddl.") for part in parts), TRIALS[index]
-        assert (spec.gossip == "pairs") == (architecture.name == "pairwise")
+        assert (spec.algorithm == algorithms.Pairwise()) == (architecture.name == "pairwise")
 
 
 def same_alone_and_stacked(simulated, indices):
-    specs = {index: (SPECS[index], 2) for index in indices}
+    specs = {index: SPECS[index] for index in indices}
     jobs = [
         Job((index, seed), replace(build(SPECS[index], seed), rounds=4), traced=True)
         for index in indices
@@ -231,11 +231,8 @@ def test_the_report_keeps_the_stored_keys_of_a_trial():
     assert stored["trial"]["control"].keys() == {"what", "fails", "run"}
 
 
-def test_a_spec_holds_only_plain_values():
-    for spec in SPECS.values():
-        for field in fields(TrialSpec):
-            value = getattr(spec, field.name)
-            assert isinstance(value, int | float | str | dict | type(None)), field.name
+def test_every_algorithm_has_a_form_in_the_library():
+    assert FORMS.keys() == RECURSIONS.keys()
 
 
 @dataclass(frozen=True)
@@ -271,9 +268,8 @@ def test_a_decaying_step_size_must_be_applied_before_error_feedback(simulated):
 def test_unknown_components_are_refused():
     spec = SPECS[RUN]
     for change in ({"compressor": "morse"}, {"topology": "knot"}, {"problem": "none"}):
-        values = {field.name: getattr(spec, field.name) for field in fields(TrialSpec)} | change
         with pytest.raises(ConfigurationError):
-            build(TrialSpec(**values), 0).check(spec.ranks)
+            build(replace(spec, **change), 0).check(spec.n)
 
 
 def test_arrays_have_the_shapes_of_the_theory_and_start_without_consensus(simulated):
@@ -310,7 +306,10 @@ def theory(ok: bool = True) -> dict:
 
 
 def tried(index: int, high: float) -> TrialResult:
-    stages = (CheckResult("conditions", 0, 0, 0, 0.0), CheckResult("noise", high, high, high, 1.0))
+    stages = (
+        CheckResult("conditions", 0, 0, 0, 0.0),
+        CheckResult("independent", high, high, high, 1.0),
+    )
     return TrialResult(TRIALS[index], stages, None)
 
 

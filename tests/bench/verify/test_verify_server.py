@@ -9,13 +9,18 @@ import pytest
 from bench.harness.jobs import Job
 from bench.verify import server
 from bench.verify.runs import build, to_trajectory
-from bench.verify.selection import shortened, trial_specs
+from bench.verify.selection import library_trials, shortened
 from mpiddl.architecture.server_update import AsyncServer
 from mpiddl.errors import ConfigurationError
 from tests.bench.verify.simulated_trials import failed, first, library_result
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.events import SPEED_MODELS
 
-SPECS = {i: shortened(spec) for i, spec in trial_specs().items() if spec.staleness is not None}
+SPECS = {
+    i: shortened(spec)
+    for i, spec in library_trials().items()
+    if spec.algorithm == algorithms.Server()
+}
 
 
 def make(simulated, spec, seeds):
@@ -25,7 +30,9 @@ def make(simulated, spec, seeds):
 
 
 @pytest.mark.parametrize(("rounds_early", "check"), [(1, "schedule"), (-1, "finished")])
-@pytest.mark.parametrize("index", [first(staleness=1), first(ssp_staleness=1)])
+@pytest.mark.parametrize(
+    "index", [first(staleness=1), first(algorithm=algorithms.SSPRounds(), staleness=1)]
+)
 def test_a_server_that_replies_early_or_late_is_detected(monkeypatch, index, rounds_early, check):
     """The forced order hides neither. A late reply deadlocks, which the simulator reports."""
     release = AsyncServer._release_workers

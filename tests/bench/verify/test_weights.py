@@ -41,7 +41,11 @@ def test_a_run_obeys_the_theorem_only_with_its_own_coefficients(variant):
 
     assert failed_checks(run, order) == []
     assert "reads" in failed_checks(run, replace(order, coefficients=1.001 * order.coefficients))
-    assert "identity" in failed_checks(replace(run, weights=1.001 * run.weights), order)
+    assert "identity" in failed_checks(run, replace(order, weights=1.001 * order.weights))
+
+    run = replace(run, virtual_iterates=run.virtual_iterates.copy())
+    run.virtual_iterates[:, -1] += 1e-9
+    assert failed_checks(run, order) == ["final model"]
 
 
 @pytest.mark.parametrize("variant", [SSP, ASP, EAGER])

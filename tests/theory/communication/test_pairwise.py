@@ -5,15 +5,15 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from tests.theory.trial_checks import all_runs, broken, perturbation, squares
 from theory.catalogue import THEOREMS
 from theory.communication.mixing import NU_FORMULAS, edges, measured_nu, nu
-from theory.testbed.measured import measure
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
-from theory.verify.stages import evaluate
 
 NAME = "adpsgd-sync"
-RING = Trial(NAME, "nc", n=8, T=200, lr=0.1, topology="ring", gossip="pairs")
+RING = Trial(NAME, "nc", n=8, T=200, lr=0.1, topology="ring", algorithm=algorithms.Pairwise())
 HETEROGENEOUS = replace(RING, options={"d": 2, "zeta2": 25.0, "sigma2": 0.5})
 
 
@@ -47,21 +47,18 @@ def test_consensus_lemma_is_tighter_than_the_triangle_inequality(topology: str) 
 def test_consensus_lemma_is_not_vacuous(topology: str) -> None:
     """With the second moment that is measured."""
     trial = replace(HETEROGENEOUS, topology=topology, T=800)
-    found = measure(simulate(trial), trial.step_sizes() / trial.n, trial.oracle())
-    measured = {"G2": found.second_moment.mean() / trial.n}
+    runs = all_runs(trial)
+    measured = {"G2": squares(runs.g_applied).mean() / trial.n}
     allowed = THEOREMS[NAME].perturbation_at(**trial.values() | measured)
-    assert 0.04 < found.perturbation.mean() / allowed < 1
+    assert 0.04 < perturbation(runs).mean() / allowed < 1
 
 
 def test_ring_violates_the_bound_of_the_complete_graph() -> None:
-    """Negative control: a wrong nu fails only the perturbation check."""
+    """Negative control: a wrong nu fails the lines about mixing, but not the bound."""
     trial = replace(HETEROGENEOUS, topology="complete", T=800, seeds=12)
-    checks = evaluate(
-        NAME, simulate(replace(trial, topology="ring")), trial.oracle(), trial.values()
-    )
-    (broken,) = [check for check in checks if not check.ok]
-    assert broken.name == "perturbation"
-    assert 1.5 < broken.ratio < 3
+    found = broken(trial, simulate(replace(trial, topology="ring")))
+    assert found >= {"random_mixing", "derived"}
+    assert "bound" not in found
 
 
 def test_each_step_updates_one_worker_and_averages_one_pair() -> None:
@@ -81,10 +78,8 @@ def test_wrongly_scaled_update_is_detected() -> None:
         HETEROGENEOUS.oracle().x0
         + (run.virtual_iterates - HETEROGENEOUS.oracle().x0) / HETEROGENEOUS.n
     )
-    checks = evaluate(
-        NAME, replace(run, virtual_iterates=v), HETEROGENEOUS.oracle(), HETEROGENEOUS.values()
-    )
-    assert {check.name for check in checks if not check.ok} >= {"identity"}
+    for trial in (HETEROGENEOUS, replace(HETEROGENEOUS, as_implemented=True)):
+        assert "identity" in broken(trial, replace(run, virtual_iterates=v))
 
 
 def test_two_workers_stay_in_consensus() -> None:

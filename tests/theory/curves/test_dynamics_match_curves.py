@@ -17,9 +17,10 @@ from theory.curves.draws import Draws
 from theory.curves.orders import ArrivalOrder
 from theory.curves.recursion import iterate
 from theory.testbed.graph_constants import push_sum_matrix
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.compressed import compressor_draws
 from theory.testbed.recursions.delayed import arrival_schedules
-from theory.testbed.recursions.simulate import distinct_starts, gradient_draws, simulate
+from theory.testbed.recursions.simulate import gradient_draws, simulate
 from theory.testbed.recursions.views import server_views
 from theory.testbed.trial import Trial
 
@@ -59,6 +60,7 @@ def server(staleness: float, **fields) -> dict:
     return dict(architecture="ps", options=options, staleness=staleness, outer=outer) | fields
 
 
+SERVER = {"algorithm": algorithms.Server()}
 RING = {"topology": "ring"}
 # The fields of a Trial, and those of the same Algorithm.
 CASES = {
@@ -78,11 +80,22 @@ CASES = {
     "ef sign": ({"compressor": "sign"}, {"inner": SGD, "uplink": Channel("sign", memory="ef")}),
     "ef with delay": (TOPK | {"delay": 2}, {"inner": SGD, "uplink": topk("ef"), "staleness": 2}),
     "qsparse": (TOPK | {"H": 4}, {"inner": SGD, "period": 4, "uplink": topk("ef")}),
-    "ef21": (TOPK | {"shift_step_size": 1.0}, {"outer": SGD, "uplink": topk("diff")}),
-    "diana": (RANDK | {"shift_step_size": K / D}, {"outer": SGD, "uplink": randk(memory="diana")}),
-    "sign-sgd": ({"optimizer": "signs"}, {"outer": SIGNS}),
+    "ef21": (
+        TOPK | {"algorithm": algorithms.MeanGradient(1.0)},
+        {"outer": SGD, "uplink": topk("diff")},
+    ),
+    "diana": (
+        RANDK | {"algorithm": algorithms.MeanGradient(K / D)},
+        {"outer": SGD, "uplink": randk(memory="diana")},
+    ),
+    "sign-sgd": ({"algorithm": algorithms.MeanGradient(), "optimizer": "signs"}, {"outer": SIGNS}),
     "majority vote": (
-        {"optimizer": "signs", "compressor": "signs", "residual_weight": 0},
+        {
+            "algorithm": algorithms.MeanGradient(),
+            "optimizer": "signs",
+            "compressor": "signs",
+            "residual_weight": 0,
+        },
         {"outer": SIGNS, "uplink": Channel("signs")},
     ),
     "d-psgd atc": (RING, gossip()),
@@ -90,24 +103,30 @@ CASES = {
     "cooperative": (RING | {"H": 4}, gossip(period=4)),
     "one peer": ({"topology": "one_peer_exponential"}, gossip(graph="one_peer_exponential")),
     "choco": (
-        TOPK | {"topology": "ring,gamma=0.3", "gossip": "choco", "shift_step_size": 1.0, "H": 2},
+        TOPK | {"topology": "ring,gamma=0.3", "algorithm": algorithms.Choco(), "H": 2},
         gossip(options={"gamma": 0.3}, uplink=topk("diff"), period=2),
     ),
-    "dcd": (RING | QSGD | {"gossip": "dcd"}, gossip("dcd", uplink=QUANTIZER)),
-    "d2": ({"topology": "ring,gamma=0.5", "gossip": "d2"}, gossip("d2", options={"gamma": 0.5})),
-    "tracking": (RING | {"gossip": "tracking"}, gossip("tracking", inner=None, outer=SGD)),
+    "dcd": (RING | QSGD | {"algorithm": algorithms.DCD()}, gossip("dcd", uplink=QUANTIZER)),
+    "d2": (
+        {"topology": "ring,gamma=0.5", "algorithm": algorithms.D2()},
+        gossip("d2", options={"gamma": 0.5}),
+    ),
+    "tracking": (
+        RING | {"algorithm": algorithms.GradientTracking()},
+        gossip("tracking", inner=None, outer=SGD),
+    ),
     "easgd": (
-        {"moving_rate": 0.6, "H": 2},
+        {"algorithm": algorithms.ElasticAveraging(0.6), "H": 2},
         {"architecture": "easgd", "options": {"beta": 0.6}, "inner": SGD, "period": 2},
     ),
     "ssp by rounds": (
-        {"problem": "het", "ssp_staleness": 1, "speeds": "slow"},
+        {"problem": "het", "algorithm": algorithms.SSPRounds(), "staleness": 1, "speeds": "slow"},
         server(1, outer=SGD),
     ),
-    "asp": ({"staleness": inf}, server(inf)),
-    "ssp": ({"staleness": 1, "speeds": "slow"}, server(1)),
-    "asp qsgd": (QSGD | {"staleness": inf}, server(inf, uplink=QUANTIZER)),
-    "ssp ef": (TOPK | {"staleness": 2}, server(2, uplink=topk("ef"))),
+    "asp": (SERVER | {"staleness": inf}, server(inf)),
+    "ssp": (SERVER | {"staleness": 1, "speeds": "slow"}, server(1)),
+    "asp qsgd": (SERVER | QSGD | {"staleness": inf}, server(inf, uplink=QUANTIZER)),
+    "ssp ef": (SERVER | TOPK | {"staleness": 2}, server(2, uplink=topk("ef"))),
 }
 
 
@@ -157,8 +176,8 @@ class Replay(Draws):
 
     def order(self) -> ArrivalOrder | None:
         """Return the trial's arrivals, followed by those that give all workers T rounds."""
-        if self.trial.ssp_staleness is not None:
-            reads = server_views(N, T, self.trial.ssp_staleness, self.trial.speeds, 0).order
+        if self.trial.lead:
+            reads = server_views(N, T, self.trial.lead, self.trial.speeds, 0).order
             return ArrivalOrder(T, [(reads % N).tolist()], None)
         if self.pushes is None:
             return None
@@ -177,7 +196,7 @@ def difference(trial: Trial, algorithm: Algorithm) -> float:
     replay = Replay(trial)
     iterate(algorithm, replay, replay, [0, algorithm.rounds_for(T)], replay.order())
     # See `servers.visible_updates`.
-    served = slice(None, None, 1 if trial.ssp_staleness is None else 2)
+    served = slice(None, None, 2 if trial.lead else 1)
     return float(np.abs(replay.points - replay.run.query_points[0])[..., served].max())
 
 
@@ -218,8 +237,10 @@ def test_related_algorithms_differ(one: str, other: str) -> None:
 @pytest.mark.parametrize(("architecture", "agrees"), [("push_sum", True), ("gossip", False)])
 def test_push_sum_averages_alike(architecture: str, agrees: bool) -> None:
     """Dynamics starts from distinct models. In curves, a first gradient step leads to them."""
-    trial = replace(TRIAL, topology="one_way", gossip="share", initialization="apart")
-    starts, points = distinct_starts(0, N, D), []
+    trial = replace(
+        TRIAL, topology="one_way", algorithm=algorithms.PushSum(), initialization="apart"
+    )
+    starts, points = trial.draws.starts(0, N, D), []
 
     class Jump:
         x0 = np.zeros(D)

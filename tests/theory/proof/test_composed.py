@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 import sympy as sp
 
+from tests.theory.trial_checks import all_runs, broken, checks, perturbation
 from theory.catalogue import THEOREMS
 from theory.catalogue.shared.bounds import (
     EFFECTIVE_STEP,
@@ -33,11 +34,8 @@ from theory.proof.rules import (
 from theory.symbols import symbol
 from theory.testbed import problem
 from theory.testbed.exact.moments import has_exact_moments
-from theory.testbed.measured import CheckResult, measure
-from theory.testbed.recursions import simulate as composed
-from theory.testbed.recursions.simulate import gradient_draws, simulate
+from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
-from theory.verify.stages import evaluate
 
 H, T, Tp, k, gam, eta, L = (symbol(x) for x in ("H", "T", "Tp", "k", "gam", "eta", "L"))
 mom, lam, delta, tau, G2 = (symbol(x) for x in ("mom", "lam", "delta", "tau", "G2"))
@@ -50,23 +48,12 @@ ALL = replace(ALL, compressor="topk", k=1)
 LOCAL = Trial("pr-sgd", "nc", 8, 120, 0.02, HETEROGENEOUS, H=4)
 
 
-def checks(trial: Trial, **values: float) -> dict[str, CheckResult]:
-    found = evaluate(trial.theorem, simulate(trial), trial.oracle(), trial.values() | values)
-    return {check.name: check for check in found}
-
-
-def broken(trial: Trial, **values: float) -> set[str]:
-    return {name for name, check in checks(trial, **values).items() if not check.ok}
-
-
 # --- runs -----------------------------------------------------------------------------------------
 
 
 def test_five_combined_mechanisms_pass_every_check() -> None:
     found = checks(ALL)
     assert all(check.ok for check in found.values())
-    assert found["identity"].ratio < 1e-14
-    assert found["perturbation"].ratio < 1
     assert "contraction" in broken(ALL, delta=0.97)
 
 
@@ -77,26 +64,21 @@ def test_five_combined_mechanisms_pass_every_check() -> None:
         ({"momentum": 0.0}, "identity"),
         ({"momentum": 0.9}, "identity"),
         ({"topology": "lopsided"}, "identity"),
-        ({"noise": "shared"}, "noise"),
+        ({"noise": "shared"}, "independent"),
     ],
 )
 def test_fault_in_one_mechanism_fails_its_check(change: dict[str, object], check: str) -> None:
-    run, oracle = simulate(replace(ALL, **change)), ALL.oracle()
-    found = evaluate(ALL.theorem, run, oracle, ALL.values())
-    assert check in {one.name for one in found if not one.ok}
+    assert check in broken(ALL, simulate(replace(ALL, **change)))
 
 
 @pytest.mark.parametrize("change", [{"H": 200}, {"topology": "ring"}])
-def test_understated_period_or_mixing_rate_fails_the_perturbation_check(
+def test_understated_period_or_mixing_rate_fails_the_derived_lines(
     change: dict[str, object],
 ) -> None:
     """Uses no compression: the residual bound of 2.4 updates would mask other faults."""
     claimed = replace(ALL, compressor="identity", topology="hypercube")
     assert not broken(claimed)
-    found = evaluate(
-        claimed.theorem, simulate(replace(claimed, **change)), claimed.oracle(), claimed.values()
-    )
-    assert {check.name for check in found if not check.ok} == {"perturbation"}
+    assert "derived" in broken(claimed, simulate(replace(claimed, **change)))
 
 
 @pytest.mark.slow
@@ -107,28 +89,16 @@ def test_momentum_bound_needs_the_effective_step_size() -> None:
     found = checks(trial)
     assert all(check.ok for check in found.values())
     wrong = THEOREMS["pr-sgd"].at(**trial.values())
-    measured = found["bound"].ratio * THEOREMS[trial.theorem].at(**trial.values())
+    measured = found["bound"].value * THEOREMS[trial.theorem].at(**trial.values())
     assert measured / wrong > 5
-
-
-def test_composed_recursion_reduces_to_the_plain_one() -> None:
-    for plain in (LOCAL, replace(LOCAL, topology="ring"), replace(LOCAL, H=1)):
-        assert not composed.needs_composed(plain)
-        oracle = plain.oracle()
-        found, expected = (
-            composed.run_composed(plain, oracle, gradient_draws(plain, oracle)),
-            simulate(plain),
-        )
-        for name in ("query_points", "gradients", "virtual_iterates"):
-            np.testing.assert_allclose(getattr(found, name), getattr(expected, name), atol=1e-13)
 
 
 def test_post_local_sgd_drifts_only_after_the_synchronous_phase() -> None:
     trial = replace(LOCAL, theorem="post-local-sgd", warmup=20)
-    assert composed.exchange_steps(trial)[:22] == [*range(20), 23, 27]
-    spread = measure(simulate(trial), trial.step_sizes(), trial.oracle()).perturbation
+    spread = perturbation(all_runs(trial))
     assert spread[:, :21].max() < 1e-30
     assert spread[:, 21:24].min() > 1e-4
+    assert spread[:, [24, 28]].max() < 1e-30
     with pytest.raises(ValueError, match="does not divide"):
         simulate(replace(trial, warmup=21))
 

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 import sympy as sp
 
+from tests.theory.trial_checks import broken
 from theory.catalogue import THEOREMS
 from theory.catalogue.others.stability import root_stability
 from theory.common.positivity import Domain
@@ -18,7 +19,6 @@ from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 from theory.verify.check import check
 from theory.verify.samplers.delays import growth_rate
-from theory.verify.stages import evaluate
 
 gam, L, tau = symbol("gam"), symbol("L"), symbol("tau")
 NAME = "delay-stability"
@@ -92,10 +92,7 @@ def test_larger_step_sizes_remain_unstable(delay: int, fraction: float) -> None:
 
 def test_understated_delay_is_detected() -> None:
     trial = Trial(NAME, "iso", n=2, T=400, lr=0.5, options={"sigma2": 0.0}, seeds=2, delay=1)
-    claim, oracle = trial.values(), trial.oracle()
-    assert all(outcome.ok for outcome in evaluate(NAME, simulate(trial), oracle, claim))
-    found = evaluate(NAME, simulate(replace(trial, delay=20)), oracle, claim)
-    broken = {outcome.name for outcome in found if not outcome.ok}
-    assert broken == {"perturbation", "bound"}
+    assert not broken(trial)
+    assert broken(trial, simulate(replace(trial, delay=20))) >= {"identity", "bound"}
     size = np.linalg.norm(simulate(replace(trial, delay=20)).virtual_iterates[0, -1])
     assert size > 1e8

@@ -8,6 +8,7 @@ import pytest
 from theory.catalogue import THEOREMS
 from theory.symbols import symbol
 from theory.testbed.graph_constants import best_consensus_step, compressed_gossip_constants
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 from theory.verify.check import check
@@ -71,9 +72,9 @@ def test_consensus_requires_compressing_differences(refers, agree):
         1.0,
         topology="ring,gamma=0.1",
         initialization="apart",
-        gossip="choco",
+        algorithm=algorithms.Choco(sends_differences=refers),
     )
-    run = simulate(replace(trial, compressor="topk", k=3, shift_step_size=refers, seeds=3))
+    run = simulate(replace(trial, compressor="topk", k=3, seeds=3))
     consensus_error = np.linalg.norm(
         run.query_points - run.virtual_iterates[:, :-1, None], axis=(2, 3)
     )

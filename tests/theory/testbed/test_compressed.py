@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 import sympy as sp
 
+from tests.theory.trial_checks import broken, checks
 from theory.catalogue import THEOREMS
 from theory.catalogue.shared.lemmas import COMPRESSION_ERROR, NOISE, drop_noise
 from theory.common.positivity import Domain
@@ -13,14 +14,13 @@ from theory.proof.derivation import Proof, ProofError
 from theory.proof.forms import Inequality, Scalar, Vector, inner
 from theory.proof.lyapunov import define_lyapunov
 from theory.symbols import symbol
-from theory.testbed.compressor_constants import error_constants
+from theory.testbed.compressor_constants import empirical_delta, error_constants
 from theory.testbed.exact.moments import has_exact_moments, moments
-from theory.testbed.measured import measure
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.compressed import OVERSCALE, compress, second_moments
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import NegativeControl, Trial
 from theory.theorem import Theorem
-from theory.verify.stages import evaluate
 
 n, T, gam, L, mu, delta = (symbol(x) for x in ("n", "T", "gam", "L", "mu", "delta"))
 R2, sigma2, omega, Delta = (symbol(x) for x in ("R2", "sigma2", "omega", "Delta"))
@@ -28,12 +28,7 @@ R2, sigma2, omega, Delta = (symbol(x) for x in ("R2", "sigma2", "omega", "Delta"
 RANDK = Trial("qsgd-nonconvex", "spec", 4, 60, 0.2, {"zeta2": 1.0}, compressor="randk", k=3)
 RANDK = replace(RANDK, residual_weight=0)
 EF21 = Trial("ef21", "nc", 4, 100, 0.25, {"sigma2": 0.0, "zeta2": 1.0}, compressor="topk", k=5)
-EF21 = replace(EF21, shift_step_size=1.0, seeds=2)
-
-
-def broken(trial: Trial, **values: float) -> set[str]:
-    found = evaluate(trial.theorem, simulate(trial), trial.oracle(), trial.values() | values)
-    return {check.name for check in found if not check.ok}
+EF21 = replace(EF21, algorithm=algorithms.MeanGradient(1.0), seeds=2)
 
 
 # --- compressors ----------------------------------------------------------------------------------
@@ -80,7 +75,7 @@ def test_exact_randk_moments_require_the_plain_recursion() -> None:
         {"noise": "shared"},
         {"compressor": "qsgd"},
         {"residual_weight": 1},
-        {"staleness": 1},
+        {"algorithm": algorithms.Server(), "staleness": 1},
         {"problem": "nc"},
     ):
         assert not has_exact_moments(replace(RANDK, options={}, **change))
@@ -92,57 +87,47 @@ def test_exact_randk_moments_require_the_plain_recursion() -> None:
 def test_shared_mask_fails_the_compression_check() -> None:
     noiseless = replace(RANDK, options={"sigma2": 0.0})
     assert broken(noiseless) == set()
-    assert "compression" in broken(replace(noiseless, masks="shared"))
+    assert "independent_compression" in broken(replace(noiseless, masks="shared"))
 
 
 def test_biased_compression_is_detected() -> None:
     """Messages are scaled down, restricted to fixed coordinates, or shifted."""
-    run, oracle, values = simulate(RANDK), RANDK.oracle(), RANDK.values()
-    assert run.decompressed is not None
+    run = simulate(RANDK)
     same = np.where(np.arange(10) < 3, 10 / 3 * run.gradients, 0.0)
     for decoded in (0.5 * run.decompressed, same, run.decompressed + 0.7):
-        found = evaluate(RANDK.theorem, replace(run, decompressed=decoded), oracle, values)
-        assert "faithful" in {check.name for check in found if not check.ok}
+        found = broken(RANDK, replace(run, decompressed=decoded))
+        assert found & {"compression_orthogonal", "independent_compression"}
 
 
 def test_understated_omega_fails_the_compression_check() -> None:
-    assert "compression" in broken(RANDK, omega=1.5)
+    assert "compression_variance" in broken(RANDK, omega=1.5)
 
 
 def test_ef21_faults_fail_the_contraction_check() -> None:
     assert broken(EF21) == set()
     assert broken(EF21, delta=0.9) >= {"contraction"}
-    control = NegativeControl("", "", {"shift_step_size": 0.0, "residual_weight": 0})
-    assert broken(replace(EF21, control=control)) >= {"contraction", "perturbation"}
+    control = NegativeControl("", "", {"algorithm": algorithms.MeanGradient(0.0)})
+    assert broken(replace(EF21, control=control)) >= {"contraction", "derived"}
 
 
 def test_understated_smoothness_is_detected() -> None:
-    assert broken(EF21, Ltil=0.5) >= {"smoothness"}
+    assert broken(EF21, Ltil=0.5) >= {"smooth_on_average"}
 
 
 def test_decompressed_messages_must_be_recorded() -> None:
-    run = simulate(RANDK)
-    unrecorded = replace(run, decompressed=None)
-    with pytest.raises(ValueError, match="not recorded"):
-        evaluate(RANDK.theorem, unrecorded, RANDK.oracle(), RANDK.values())
-    with pytest.raises(ValueError, match="not recorded"):
-        _ = measure(unrecorded, RANDK.step_sizes(), RANDK.oracle()).compression
-    assert run.decompressed is not None
-    short = replace(run, decompressed=run.decompressed[:, :-1])
-    with pytest.raises(ValueError, match="disagree"):
-        evaluate(RANDK.theorem, short, RANDK.oracle(), RANDK.values())
+    assert "identity" in broken(RANDK, replace(simulate(RANDK), decompressed=None))
 
 
 def test_measured_delta_exceeds_the_worst_case() -> None:
     """The tighter bound that results still holds."""
     trial = Trial("ef-sgd-nonconvex", "nc", 4, 100, 0.1, compressor="topk", k=3)
-    run, seen = simulate(trial), replace(trial, use_empirical_delta=True)
-    stated, found = (one.claimed_values(run) for one in (trial, seen))
-    assert stated["delta"] == 0.3 < found["delta"] < 1
-    bounds = [THEOREMS[trial.theorem].at(**claim) for claim in (stated, found)]
-    assert bounds[1] < 0.6 * bounds[0]
-    assert all(one.ok for one in evaluate(trial.theorem, run, trial.oracle(), found))
-    assert "contraction" in broken(trial, delta=found["delta"] + 0.2)
+    measured = empirical_delta(simulate(trial), trial.step_sizes())
+    assert trial.values()["delta"] == 0.3 < measured < 1
+
+    stated, found = (checks(replace(trial, use_empirical_delta=x)) for x in (False, True))
+    assert stated["bound"].value < 0.6 * found["bound"].value
+    assert all(check.ok for check in found.values())
+    assert "contraction" in broken(trial, delta=measured + 0.2)
 
 
 # --- theorems -------------------------------------------------------------------------------------

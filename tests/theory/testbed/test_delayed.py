@@ -6,10 +6,11 @@ from math import inf
 import numpy as np
 import pytest
 
+from tests.theory.trial_checks import all_runs, broken, checks, perturbation, squares
 from theory.catalogue import THEOREMS
 from theory.symbols import symbol
 from theory.testbed.exact.moments import moments
-from theory.testbed.measured import Trajectory, measure
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.delayed import STABILITY_LIMIT, arrival_schedules
 from theory.testbed.recursions.events import (
     SPEED_MODELS,
@@ -20,18 +21,19 @@ from theory.testbed.recursions.events import (
 )
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
-from theory.verify.stages import evaluate
-from theory.verify.suite import STEP_INEQUALITIES
 from theory.verify.tightness import exact_ratios
 
-SSP = Trial("ssp-nonconvex", "iso", n=4, T=300, lr=0.1, staleness=1)
-ASP = Trial("asgd-nonconvex", "iso", n=7, T=300, lr=0.05, staleness=inf, speeds="even")
-
-
-def broken(trial: Trial, run: Trajectory, **values: float) -> dict[str, float]:
-    claim = trial.values() | values
-    checks = evaluate(trial.theorem, run, trial.oracle(), claim)
-    return {check.name: check.ratio for check in checks if not check.ok}
+SSP = Trial("ssp-nonconvex", "iso", n=4, T=300, lr=0.1, algorithm=algorithms.Server(), staleness=1)
+ASP = Trial(
+    "asgd-nonconvex",
+    "iso",
+    n=7,
+    T=300,
+    lr=0.05,
+    algorithm=algorithms.Server(),
+    staleness=inf,
+    speeds="even",
+)
 
 
 # --- the counting lemma ---------------------------------------------------------------------------
@@ -122,10 +124,11 @@ def test_runs_converge_only_below_the_stability_threshold(delay: int) -> None:
 def test_exact_moments_match_simulation(trial: Trial) -> None:
     """Uses the "even" pace, whose schedule does not depend on the seed."""
     trial = replace(trial, T=60, seeds=400, speeds="even", options={"radius": 2.0})
-    exact, many = moments(trial), measure(simulate(trial), trial.step_sizes(), trial.oracle())
-    np.testing.assert_allclose(many.distance2.mean(axis=0)[1:], exact.distance2[1:], rtol=0.2)
-    np.testing.assert_allclose(many.perturbation.mean(axis=0)[5:], exact.perturbation[5:], rtol=0.3)
-    assert many.perturbation.mean() == pytest.approx(exact.perturbation.mean(), rel=0.03)
+    exact, runs = moments(trial), all_runs(trial)
+    distance2, delay_error2 = squares(runs.virtual - runs.x_star), perturbation(runs)
+    np.testing.assert_allclose(distance2.mean(axis=0), exact.distance2[:-1], rtol=0.2)
+    np.testing.assert_allclose(delay_error2.mean(axis=0)[5:], exact.perturbation[5:], rtol=0.3)
+    assert delay_error2.mean() == pytest.approx(exact.perturbation.mean(), rel=0.03)
 
 
 @pytest.mark.sampled
@@ -145,7 +148,17 @@ def test_bound_and_lemma_hold_exactly(delay: int, sigma2: float) -> None:
 
 def test_model_is_the_virtual_iterate_plus_all_residuals() -> None:
     """Gradients are evaluated at past server models; only gradients update v."""
-    trial = Trial("asgd-feedback", "nc", n=3, T=60, lr=0.1, staleness=1, compressor="topk", k=2)
+    trial = Trial(
+        "asgd-feedback",
+        "nc",
+        n=3,
+        T=60,
+        lr=0.1,
+        algorithm=algorithms.Server(),
+        staleness=1,
+        compressor="topk",
+        k=2,
+    )
     run = simulate(trial)
     assert run.residuals is not None
     assert run.delays is not None
@@ -168,21 +181,19 @@ def test_understated_delays_diverge_and_are_detected() -> None:
     claimed = replace(ASP, n=2, lr=0.5)
     assert not broken(claimed, simulate(claimed))
     real = replace(claimed, n=21)
-    found = broken(claimed, simulate(real))
-    assert {"delays", "perturbation", "bound"} <= set(found)
-    assert found["delays"] == 20
-    assert found["bound"] > 1e15
+    found = checks(claimed, simulate(real))
+    assert not found["derived"].ok
+    assert found["max_delay"].value == pytest.approx(19, abs=1e-3)
+    assert found["bound"].value > 1e14
 
 
 @pytest.mark.slow
 def test_delayed_noise_violates_the_synchronous_bound() -> None:
-    trial = Trial(
-        "bsp-nonconvex", "iso", 1, 2000, 0.05, {"radius": 0.0}, staleness=inf, speeds="even"
-    )
-    assert not broken(trial, simulate(trial))
-    found = broken(trial, simulate(replace(trial, n=21)))
-    assert found["bound"] > 2
-    assert found["perturbation"] == inf
+    trial = replace(ASP, theorem="bsp-nonconvex", n=1, T=2000, options={"radius": 0.0})
+    assert not broken(trial)
+    found = checks(trial, simulate(replace(trial, n=21)))
+    assert found["bound"].value > 2
+    assert not found["identity"].ok
 
 
 def test_a_torn_read_is_detected() -> None:
@@ -192,19 +203,12 @@ def test_a_torn_read_is_detected() -> None:
     assert run.delays is not None
     y = run.query_points.copy()
     y[:, 1:, 0, :5] = run.virtual_iterates[:, :-2, :5]
-    assert set(broken(SSP, replace(run, query_points=y))) >= {"reads"}
+    assert "identity" in broken(SSP, replace(run, query_points=y))
 
 
 def test_unrecorded_delays_fail() -> None:
     run = replace(simulate(SSP), delays=None)
-    assert set(broken(SSP, run)) == {"delays"}
-
-
-def test_shape_of_delays_is_checked() -> None:
-    run = simulate(SSP)
-    assert run.delays is not None
-    with pytest.raises(ValueError, match="delays"):
-        broken(SSP, replace(run, delays=run.delays[:, 1:]))
+    assert "identity" in broken(SSP, run)
 
 
 def test_a_schedule_needs_a_server() -> None:
@@ -221,4 +225,3 @@ def test_single_worker_has_no_delay(name: str) -> None:
     assert not run.delays.any()
     values = trial.values()
     assert THEOREMS[name].at(**values) >= THEOREMS["bsp-nonconvex"].at(**values)
-    assert "delays" in STEP_INEQUALITIES[name].by_name

@@ -7,7 +7,6 @@ import pytest
 
 from theory.communication.mixing import mixing_matrix
 from theory.testbed import Floats, problem
-from theory.testbed import bias as fixed_points
 from theory.testbed.heterogeneous import HeterogeneousQuadratic
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import NOISELESS_SPECTRUM, Trial
@@ -19,6 +18,23 @@ def heta(n: int = 4, **options: float) -> HeterogeneousQuadratic:
     made = problem("heta", n, **NOISELESS_SPECTRUM | options)
     assert isinstance(made, HeterogeneousQuadratic)
     return made
+
+
+def fixed_point(problem: HeterogeneousQuadratic, gam: float, H: int, w: Floats) -> Floats:
+    """Return the fixed point (n, d) of H local steps followed by mixing with W (n, n).
+
+    For M_i = (I - gam A_i)^H and the minimizers z_i, x_i = sum_j W_ij (z_j + M_j (x_j - z_j)).
+    """
+    n, d = problem.b.shape
+    # The problem has grad f_i(x) = A_i (x - b_i) + s_i, which is 0 at z_i.
+    minimizers = problem.b - np.linalg.solve(problem.A, problem.s[..., None])[..., 0]
+    decay = np.linalg.matrix_power(np.eye(d) - gam * problem.A, H)  # M_i
+
+    # Solve x_i - sum_j W_ij M_j x_j = sum_j W_ij (z_j - M_j z_j).
+    offsets = minimizers - np.einsum("ijk,ik->ij", decay, minimizers)
+    mixed = np.einsum("ij,jkm->ikjm", w, decay).reshape(n * d, n * d)
+    solution: Floats = np.linalg.solve(np.eye(n * d) - mixed, (w @ offsets).ravel())
+    return solution.reshape(n, d)
 
 
 def local(f: HeterogeneousQuadratic, gam: float, H: int) -> Floats:
@@ -47,7 +63,7 @@ def test_local_gd_converges_to_its_fixed_point(H: int, zeta2: float) -> None:
         replace(LOCAL, H=H, options={**NOISELESS_SPECTRUM, "zeta2": zeta2}),
     )
     end, found = (
-        fixed_points.fixed_point(f, trial.lr, H, mixing_matrix("complete", 4)),
+        fixed_point(f, trial.lr, H, mixing_matrix("complete", 4)),
         final_models(trial),
     )
     np.testing.assert_allclose(found, end, atol=1e-14)
@@ -69,7 +85,7 @@ def test_bias_is_linear_in_step_size_and_period() -> None:
 @pytest.mark.parametrize("topology", ["ring", "star", "ring,gamma=0.5", "exponential"])
 def test_gossip_converges_to_its_fixed_point(topology: str, H: int) -> None:
     trial, f = replace(LOCAL, topology=topology, n=5, H=H), heta(5)
-    end = fixed_points.fixed_point(f, trial.lr, H, mixing_matrix(topology, 5))
+    end = fixed_point(f, trial.lr, H, mixing_matrix(topology, 5))
     np.testing.assert_allclose(final_models(trial), end, atol=1e-13)
     assert np.linalg.norm(end.mean(axis=0) - f.optimum) > 1e-4
     assert np.linalg.norm(end - end.mean(axis=0)) > 1e-3
@@ -77,10 +93,7 @@ def test_gossip_converges_to_its_fixed_point(topology: str, H: int) -> None:
 
 def test_fixed_points_without_mixing_and_with_exact_averaging() -> None:
     f = heta(zeta2=1.0)
-    own = fixed_points.fixed_point(f, 0.1, 1, np.eye(4))
+    own = fixed_point(f, 0.1, 1, np.eye(4))
     np.testing.assert_allclose(f.gradients(own), 0, atol=1e-12)
-    together = fixed_points.fixed_point(f, 0.1, 1, np.full((4, 4), 0.25))
+    together = fixed_point(f, 0.1, 1, np.full((4, 4), 0.25))
     np.testing.assert_allclose(together, np.tile(f.optimum, (4, 1)), atol=1e-14)
-    distances = fixed_points.fixed_point_distances(f, np.tile(f.optimum, (4, 1)))
-    assert distances["end"] == 0
-    assert distances["way"] == pytest.approx(np.linalg.norm(f.x0 - f.optimum))

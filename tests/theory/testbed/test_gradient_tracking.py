@@ -11,7 +11,7 @@ from theory.common.positivity import Domain
 from theory.proof.derivation import Proof, ProofError
 from theory.proof.roots import jury_criterion, stability_margins
 from theory.symbols import symbol
-from theory.testbed import graph_constants
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.decentralized import d2_spectral_radius
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import NOISELESS_SPECTRUM, Trial
@@ -19,7 +19,15 @@ from theory.verify.check import check
 
 gam, L, neg = symbol("gam"), symbol("L"), symbol("neg")
 D2 = Trial(
-    "d2", "heta", 4, 3000, 0.05, NOISELESS_SPECTRUM, topology="ring,gamma=0.5", gossip="d2", seeds=1
+    "d2",
+    "heta",
+    4,
+    3000,
+    0.05,
+    NOISELESS_SPECTRUM,
+    topology="ring,gamma=0.5",
+    algorithm=algorithms.D2(),
+    seeds=1,
 )
 
 
@@ -31,20 +39,26 @@ def final_error(trial: Trial) -> float:
 
 @pytest.mark.slow
 @pytest.mark.sampled
-@pytest.mark.parametrize("order", graph_constants.CORRECTED_GOSSIP)
+@pytest.mark.parametrize(
+    "algorithm", [algorithms.D2(), algorithms.GradientTracking()], ids=["d2", "tracking"]
+)
 @pytest.mark.parametrize("topology", ["ring,gamma=0.5", "complete"])
-def test_noise_free_runs_converge_to_the_exact_minimum(order: str, topology: str) -> None:
-    assert final_error(replace(D2, gossip=order, topology=topology)) < 1e-11
+def test_noise_free_runs_converge_to_the_exact_minimum(
+    algorithm: algorithms.Algorithm, topology: str
+) -> None:
+    assert final_error(replace(D2, algorithm=algorithm, topology=topology)) < 1e-11
 
 
 def test_plain_gossip_is_biased() -> None:
-    assert final_error(replace(D2, gossip="atc")) > 0.01
+    assert final_error(replace(D2, algorithm=algorithms.Synchronous())) > 0.01
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("order", graph_constants.CORRECTED_GOSSIP)
-def test_consensus_error_is_independent_of_heterogeneity(order: str) -> None:
-    trial = replace(D2, problem="het", T=1500, lr=0.02, gossip=order)
+@pytest.mark.parametrize(
+    "algorithm", [algorithms.D2(), algorithms.GradientTracking()], ids=["d2", "tracking"]
+)
+def test_consensus_error_is_independent_of_heterogeneity(algorithm: algorithms.Algorithm) -> None:
+    trial = replace(D2, problem="het", T=1500, lr=0.02, algorithm=algorithm)
 
     def spread(trial: Trial, zeta2: float) -> float:
         models = simulate(replace(trial, options={"zeta2": zeta2, "sigma2": 0.1})).query_points[
@@ -53,7 +67,7 @@ def test_consensus_error_is_independent_of_heterogeneity(order: str) -> None:
         return float(models.var(axis=1).mean())
 
     assert spread(trial, 5.0) == pytest.approx(spread(trial, 0.0), rel=1e-6)
-    plain = replace(trial, gossip="atc")
+    plain = replace(trial, algorithm=algorithms.Synchronous())
     assert spread(plain, 5.0) > 10 * spread(plain, 0.0)
 
 

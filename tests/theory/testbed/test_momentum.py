@@ -5,11 +5,10 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from tests.theory.trial_checks import all_runs, perturbation, squares
 from theory.catalogue import THEOREMS
 from theory.common.evaluation import CompiledExpression
 from theory.testbed.exact.moments import has_exact_moments, moments
-from theory.testbed.measured import measure
-from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 from theory.verify.tightness import exact_ratios
 
@@ -28,12 +27,13 @@ def step_size(mom: float, fraction: float) -> float:
 @pytest.mark.parametrize("problem", ["iso", "spec", "het"])
 def test_exact_moments_match_simulation(problem: str) -> None:
     trial = replace(HALF, problem=problem, seeds=400, n=4)
-    exact, run = moments(trial), simulate(trial)
-    many = measure(run, np.full(trial.T, trial.lr), trial.oracle())
-    x = run.query_points[:, :, 0]
+    exact, runs = moments(trial), all_runs(trial)
+    x = runs.query[:, :, 0]
     np.testing.assert_allclose((x**2).sum(axis=-1).mean(axis=0), exact.distance2[:-1], rtol=0.3)
-    assert many.mean_gradient2.mean() == pytest.approx(exact.gradient2[:-1].mean(), rel=0.03)
-    assert many.perturbation.mean() == pytest.approx(exact.perturbation[:-1].mean(), rel=0.03)
+    assert squares(runs.gradient(runs.query)).mean() == pytest.approx(
+        exact.gradient2[:-1].mean(), rel=0.03
+    )
+    assert perturbation(runs).mean() == pytest.approx(exact.perturbation[:-1].mean(), rel=0.03)
 
 
 @pytest.mark.slow

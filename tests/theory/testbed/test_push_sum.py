@@ -11,12 +11,19 @@ from theory.testbed.graph_constants import (
     push_sum_matrix,
     push_sum_rate,
 )
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 
 GRAPHS = ["one_way", "leaves", "ring", "exponential", "complete"]
 ONE_WAY = Trial(
-    "push-sum", "iso", 8, 60, topology="one_way", initialization="apart", gossip="share"
+    "push-sum",
+    "iso",
+    8,
+    60,
+    topology="one_way",
+    initialization="apart",
+    algorithm=algorithms.PushSum(),
 )
 
 
@@ -56,7 +63,7 @@ def test_only_debiased_models_converge_to_the_mean() -> None:
     rate = np.sort(np.abs(np.linalg.eigvals(p)))[-2]
     late = (error[:, -1] / error[:, 29]) ** (1 / 30)
     np.testing.assert_allclose(late, rate, rtol=0.05)
-    biased = simulate(replace(ONE_WAY, gossip="atc")).query_points[:, -1]
+    biased = simulate(replace(ONE_WAY, algorithm=algorithms.Synchronous())).query_points[:, -1]
     np.testing.assert_allclose(biased, 8 * perron_vector(p)[:, None] * mean[:, None], atol=0.01)
 
 

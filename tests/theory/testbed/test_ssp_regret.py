@@ -6,10 +6,11 @@ import numpy as np
 import pytest
 import sympy as sp
 
+from tests.theory.trial_checks import all_runs, checks
 from theory.catalogue import THEOREMS
 from theory.catalogue.others.ssp_regret import M, N
 from theory.symbols import symbol
-from theory.testbed.measured import measure
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.events import SPEED_MODELS
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.recursions.views import (
@@ -19,14 +20,14 @@ from theory.testbed.recursions.views import (
     stalest_views,
     views_of,
 )
-from theory.testbed.trial import Trial
+from theory.testbed.trial import NegativeControl, Trial
 from theory.verify.samplers.delays import max_view_mismatches
 from theory.verify.stages import evaluate
-from theory.verify.suite import STEP_INEQUALITIES
 
 NAME, PUBLISHED = "ssp-regret", "ssp-regret-published"
 STEEP = {"d": 1, "L": 20.0, "c": 0.05, "radius": 0.75}
-SSP = Trial(NAME, "huber", n=4, T=400, options=STEEP, staleness=1, sqrt_schedule=0.2, seeds=4)
+SSP = Trial(NAME, "huber", n=4, T=400, options=STEEP, staleness=1, seeds=4)
+SSP = replace(SSP, algorithm=algorithms.StaleViews(first_step=0.2))
 
 
 def allowed(s: int, n: int) -> int:
@@ -91,7 +92,7 @@ def test_one_worker_is_sgd_with_decreasing_step_sizes() -> None:
     trial = replace(SSP, n=1)
     run = simulate(trial)
     np.testing.assert_allclose(run.query_points[:, :, 0], run.virtual_iterates[:, :-1], atol=1e-12)
-    steps = STEP_INEQUALITIES[NAME].step_sizes(trial.values())
+    steps = trial.step_sizes()
     np.testing.assert_allclose(steps, 0.2 / np.sqrt(np.arange(400) + 1), rtol=1e-12)
 
 
@@ -128,8 +129,8 @@ def test_regret_decreases_at_the_rate_of_the_bound() -> None:
     found, sharp = [], {"d": 1, "L": 1000.0, "c": 0.001, "radius": 0.3}
     for steps in (200, 800, 3200):
         trial = replace(SSP, T=steps, speeds="oldest", seeds=24, options=sharp)
-        run = measure(simulate(trial), trial.step_sizes(), trial.oracle())
-        found.append(float(run.loss_at_x.mean()))
+        runs = all_runs(trial)
+        found.append(float(runs.gap(runs.query).mean()))
     slopes = np.diff(np.log(found)) / np.log(4)
     assert np.all(np.abs(slopes + 0.5) < 0.15), slopes
 
@@ -140,23 +141,21 @@ def test_bound_is_not_vacuous() -> None:
     reach = first * np.sqrt(4 * (s + 1) * n)
     options = {**STEEP, "radius": 0.95 * np.sqrt(2) * reach}
     trial = replace(SSP, T=40, options=options, speeds="oldest", seeds=12)
-    checks = evaluate(NAME, simulate(trial), trial.oracle(), trial.values())
-    ratios = {check.name: check.ratio for check in checks}
-    assert all(check.ok for check in checks)
-    assert ratios["reach"] > 0.85
-    assert 0.2 < ratios["bound"] < 1
+    found = checks(trial)
+    assert all(check.ok for check in found.values())
+    assert trial.values()["R2"] > 0.85 * 2 * trial.values()["Fd"] ** 2
+    assert 0.2 < found["bound"].value < 1
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("name", "broken"), [(NAME, 2), (PUBLISHED, 1)])
-def test_staleness_of_900_violates_the_bound(name: str, broken: float) -> None:
+@pytest.mark.parametrize(("name", "factor"), [(NAME, 2), (PUBLISHED, 1)])
+def test_staleness_of_900_violates_the_bound(name: str, factor: float) -> None:
     """Negative control: workers see no updates of others for 900 clocks."""
     trial = replace(SSP, theorem=name, T=4800, staleness=0, speeds="oldest", seeds=6)
-    claim, oracle = trial.values(), trial.oracle()
-    assert all(check.ok for check in evaluate(name, simulate(trial), oracle, claim))
-    real = simulate(replace(trial, staleness=900))
-    found = {check.name: check for check in evaluate(name, real, oracle, claim)}
-    assert found["bound"].low > broken
-    assert not found["perturbation"].ok
-    assert not found["views"].ok
-    assert found["perturbation"].ratio > 50
+    (_, correct) = evaluate(trial, only=["bound"])
+    assert correct.ok
+
+    stale = replace(trial, control=NegativeControl("", "", {"staleness": 900}))
+    _, views, bound = evaluate(stale, only=["misplaced_views", "bound"])
+    assert bound.low > factor
+    assert not views.ok

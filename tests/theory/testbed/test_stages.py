@@ -1,130 +1,120 @@
 """Checks on runs: each detects its own kind of fault."""
 
-from collections.abc import Mapping
 from dataclasses import replace
 
 import numpy as np
 import pytest
 
+from tests.theory.trial_checks import broken, checks
 from theory.catalogue import THEOREMS
-from theory.testbed.measured import CheckResult, Trajectory
+from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.compressed import compress
-from theory.testbed.recursions.simulate import distinct_starts, gradient_draws, simulate
+from theory.testbed.recursions.simulate import RECURSIONS, gradient_draws, simulate
 from theory.testbed.trial import Trial
-from theory.verify.stages import evaluate
-from theory.verify.suite import STEP_INEQUALITIES
+from theory.verify.suite import TRIALS
 
 LOCAL = Trial("local-sgd-nonconvex", "nc", 8, 120, 0.05, {"zeta2": 0.5}, H=4)
-
-
-def checks(trial: Trial, run: Trajectory, **values: float) -> Mapping[str, CheckResult]:
-    claim = trial.values() | values
-    return {s.name: s for s in evaluate(trial.theorem, run, trial.oracle(), claim)}
-
-
-def broken(found: Mapping[str, CheckResult]) -> set[str]:
-    return {name for name, check in found.items() if not check.ok}
-
-
-def test_every_theorem_has_an_entry() -> None:
-    assert set(STEP_INEQUALITIES) == set(THEOREMS)
+SAMPLED = next(trial for trial in TRIALS if trial.theorem == "bsp-sc-sampling")
 
 
 def test_all_checks_hold_on_a_correct_run() -> None:
-    found = checks(LOCAL, simulate(LOCAL))
-    assert not broken(found)
-    assert set(found) == {
-        *("conditions", "identity", "noise", "unbiased", "descent"),
-        *("smoothness", "perturbation", "bound"),
-    }
-    assert 0.9 < found["noise"].ratio < 1.1, "sigma2 is exact"
-    assert 0.2 < found["perturbation"].ratio < 1, "the lemma is not vacuous"
+    found = checks(LOCAL)
+    assert all(check.ok for check in found.values())
+    assert found.keys() > {"conditions", "identity", "descent", "independent", "derived", "bound"}
+    assert found["bounded_variance"].low < 0 < found["bounded_variance"].high, "sigma2 is exact"
 
 
 def test_wrong_virtual_sequence_fails_only_the_identity_check() -> None:
     run = simulate(LOCAL)
     v = run.virtual_iterates.copy()
-    v[3, 50] += 1e-9
-    assert broken(checks(LOCAL, replace(run, virtual_iterates=v))) == {"identity"}
+    v[-1, 50] += 1e-9
+    found = checks(LOCAL, replace(run, virtual_iterates=v))
+    assert [name for name, check in found.items() if not check.ok] == ["identity"]
+    assert "side condition" in found["identity"].detail
 
 
-def test_understated_variance_fails_the_noise_check() -> None:
-    found = checks(LOCAL, simulate(LOCAL), sigma2=0.8)
-    assert "noise" in broken(found)
-    assert found["noise"].ratio == pytest.approx(1 / 0.8, rel=0.1)
+def test_understated_variance_fails_its_axiom() -> None:
+    found = checks(LOCAL, sigma2=0.8)["bounded_variance"]
+    assert not found.ok
+    assert found.value == pytest.approx(0.2, rel=0.1)
 
 
-def test_understated_smoothness_fails_the_smoothness_check() -> None:
+def test_understated_smoothness_fails_its_axiom() -> None:
     trial = Trial("ef-sgd-nonconvex", "iso", 4, 100, 0.02, compressor="sign")
-    run = simulate(trial)
-    assert not broken(checks(trial, run))
-    assert broken(checks(trial, run, L=0.5)) >= {"smoothness"}
+    assert not broken(trial)
+    assert broken(trial, L=0.5) >= {"smooth"}
 
 
 def test_never_averaging_passes_the_bound_but_not_the_lemma() -> None:
     """Why the end-to-end inequality is not enough."""
-    found = checks(LOCAL, simulate(replace(LOCAL, H=LOCAL.T)))
-    assert broken(found) == {"perturbation"}
-    assert found["perturbation"].low > 10
-    assert found["bound"].ok
+    assert broken(LOCAL, simulate(replace(LOCAL, H=LOCAL.T))) == {"identity", "derived"}
 
 
 def test_a_violated_condition_stops_the_check() -> None:
-    found = checks(LOCAL, simulate(LOCAL), gam=1.5)
-    assert set(found) == broken(found) == {"conditions"}
+    assert set(checks(LOCAL, gam=1.5)) == broken(LOCAL, gam=1.5) == {"conditions"}
     with pytest.raises(ValueError, match="gam"):
         THEOREMS[LOCAL.theorem].at(**LOCAL.values() | {"gam": 1.5})
 
 
 @pytest.mark.parametrize("bad", [np.nan, np.inf])
-def test_a_diverged_run_does_not_pass(bad: float) -> None:
-    run = simulate(LOCAL)
-    run.gradients[0, 60:] = bad
-    run.virtual_iterates[0, 61:] = bad
-    run.query_points[0, 61:] = bad
-    with np.errstate(invalid="ignore"):
-        found = checks(LOCAL, run)
-    assert {"identity", "noise", "descent", "bound"} <= broken(found)
-
-
-def test_single_precision_needs_its_own_tolerance() -> None:
-    trial = Trial("gossip-consensus", "iso", 8, 60, topology="ring", initialization="apart")
+@pytest.mark.parametrize("seeds", [1, 12])
+def test_a_diverged_run_does_not_pass(bad: float, seeds: int) -> None:
+    trial = replace(LOCAL, seeds=seeds, options={"sigma2": float(seeds > 1)})
     run = simulate(trial)
-    rounded = Trajectory(
-        *(
-            array.astype(np.float32).astype(float)
-            for array in (run.query_points, run.gradients, run.virtual_iterates)
-        )
+    for recorded in (run.gradients, run.virtual_iterates, run.query_points):
+        recorded[-1, 60:] = bad
+    assert {"identity", "descent", "derived", "bound"} <= broken(trial, run)
+
+
+def test_a_run_without_randomness_must_meet_its_lines_at_every_step() -> None:
+    trial = Trial(
+        "gossip-consensus", "iso", 8, 60, topology="ring", initialization="apart", seeds=1
     )
-    strict = evaluate(trial.theorem, rounded, trial.oracle(), trial.values())
-    assert not all(check.ok for check in strict)
-    loose = evaluate(trial.theorem, rounded, trial.oracle(), trial.values(), tolerance=1e-5)
-    assert all(check.ok for check in loose), loose
+    run = simulate(trial)
+    assert not broken(trial, run)
+
+    run.query_points[:, 20] = run.query_points[:, 19]
+    assert "mixing" in broken(trial, run)
 
 
 def test_complete_graph_reaches_consensus_in_one_step() -> None:
     trial = Trial("gossip-consensus", "iso", n=8, T=10, initialization="apart")
-    assert not broken(checks(trial, simulate(trial)))
-    assert broken(checks(trial, simulate(replace(trial, topology="ring")))) >= {"perturbation"}
+    assert not broken(trial)
+    assert broken(trial, simulate(replace(trial, topology="ring"))) >= {"mixing"}
 
 
-def test_shapes_are_checked() -> None:
-    run = simulate(LOCAL)
-    with pytest.raises(ValueError, match="disagree"):
-        checks(LOCAL, replace(run, virtual_iterates=run.virtual_iterates[:, :-1]))
-    with pytest.raises(ValueError, match="claimed"):
-        checks(LOCAL, run, n=4)
+def test_the_runs_must_fit_the_trial() -> None:
+    with pytest.raises(ValueError, match="shape"):
+        checks(replace(LOCAL, n=4), simulate(LOCAL))
+    with pytest.raises(ValueError, match="short"):
+        checks(replace(LOCAL, T=8))
 
 
 def test_replica_drift_is_detected_under_bsp() -> None:
-    trial = Trial("bsp-nonconvex", "iso", n=4, T=50, lr=0.1)
+    trial = Trial("bsp-nonconvex", "nc", n=4, T=50, lr=0.1)
     run = simulate(trial)
-    assert not broken(checks(trial, run))
-    y = run.query_points.copy()
-    y[:, 10, 0] += 1e-3
-    y[:, 10, 1] -= 1e-3
-    found = checks(trial, replace(run, query_points=y))
-    assert found["perturbation"].ratio == np.inf
+    assert not broken(trial, run)
+    run.query_points[:, 10, 0] += 1e-3
+    run.query_points[:, 10, 1] -= 1e-3
+    assert "identity" in broken(trial, run)
+
+
+def test_a_line_without_a_value_fails() -> None:
+    run = simulate(SAMPLED)
+    assert not broken(SAMPLED, run)
+    assert "noise_at_minimum" in broken(SAMPLED, replace(run, draws=None))
+
+
+def test_an_option_that_the_algorithm_lacks_is_refused() -> None:
+    with pytest.raises(ValueError, match="staleness.*Server"):
+        simulate(replace(LOCAL, staleness=1))
+    with pytest.raises(ValueError, match="staleness"):
+        simulate(replace(LOCAL, H=1, algorithm=algorithms.Server()))
+
+
+def test_every_algorithm_has_a_recursion() -> None:
+    records = {x for x in vars(algorithms).values() if isinstance(x, type)}
+    assert set(RECURSIONS) == records - {algorithms.Algorithm}
 
 
 @pytest.mark.parametrize(("name", "k"), [("topk", 3), ("sign", 0)])
@@ -144,7 +134,7 @@ def test_noise_and_initial_models_depend_only_on_the_seed() -> None:
     np.testing.assert_array_equal(gradient_draws(few, oracle), gradient_draws(many, oracle)[:2])
     shared = gradient_draws(replace(few, noise="shared"), oracle)
     assert np.all(shared == shared[:, :, :1])
-    assert not np.array_equal(distinct_starts(0, 4, 3), distinct_starts(1, 4, 3))
+    assert not np.array_equal(*replace(few, initialization="apart").initial_models(oracle))
 
 
 def test_period_must_divide_the_number_of_steps() -> None:

@@ -13,6 +13,7 @@ from theory.proof.forms import Scalar, Vector
 from theory.proof.kinds import SettingKind, kind_of
 from theory.proof.setting import SGD, TOP_K
 from theory.statement import Assumption
+from theory.testbed.recursions import algorithms
 from theory.testbed.trial import Trial
 from theory.verify.check import check, run_derivation
 from theory.verify.declarations import declaration_failures
@@ -53,8 +54,11 @@ def test_one_worker_stands_for_the_mean_only_on_identical_objectives():
         ({"noise": "frozen"}, "martingale_orthogonal is not declared"),
         ({"initialization": "apart"}, "martingale_orthogonal is not declared"),
         ({"gossip": "new"}, "unknown gossip 'new'"),
-        ({"staleness": 2, "noise": "frozen"}, "no axiom is declared"),
-        ({"staleness": 2}, "IDENTICAL_OBJECTIVES"),
+        (
+            {"algorithm": algorithms.Server(), "staleness": 2, "noise": "frozen"},
+            "no axiom is declared",
+        ),
+        ({"algorithm": algorithms.Server(), "staleness": 2}, "IDENTICAL_OBJECTIVES"),
     ],
 )
 def test_a_proof_is_refused_where_its_axioms_do_not_hold(fields, reason):

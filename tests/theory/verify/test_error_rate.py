@@ -1,15 +1,18 @@
 """The level and the number of seeds of the trials keep the stated error rate."""
 
 from dataclasses import replace
+from functools import cache
 
 import numpy as np
 import pytest
 
+from theory.catalogue import THEOREMS
 from theory.common.statistics import t_quantile
-from theory.testbed.draws import Draws
 from theory.testbed.recursions.simulate import simulate
 from theory.verify import error_rate
+from theory.verify.check import run_derivation
 from theory.verify.report import check_recursion
+from theory.verify.stages import count_tests
 from theory.verify.suite import TRIALS
 
 CONTROLS = [trial for trial in TRIALS if trial.control and trial.control.overrides]
@@ -21,16 +24,17 @@ def label(trial):
 
 def test_the_seeds_are_the_fewest_that_keep_the_error_rate():
     seeds = error_rate.required_seeds()
-    controls = error_rate.JUDGEMENTS * sum(trial.control is not None for trial in TRIALS)
+    controls = error_rate.judgements(of_controls=True)
     misses = [controls * error_rate.miss_probability(count) for count in (seeds, seeds - 1)]
     assert misses[0] <= error_rate.ERROR_RATE / 2 < misses[1]
     assert error_rate.ERROR_RATE < 0.01
 
 
 def test_the_miss_probability_agrees_with_sampling():
-    seeds, effect = 16, 2.0
+    seeds, effect = 20, 2.0
+    coverage = 1 - 2 * error_rate.false_alarm_level() / error_rate.MAX_TESTS
     samples = np.random.default_rng(0).normal(effect, size=(20_000, seeds))
-    half_widths = t_quantile(seeds, error_rate.coverage()) * samples.std(axis=1, ddof=1) / 4
+    half_widths = t_quantile(seeds, coverage) * samples.std(axis=1, ddof=1) / np.sqrt(seeds)
     missed = np.mean(samples.mean(axis=1) <= half_widths)
     assert missed == pytest.approx(error_rate.miss_probability(seeds, effect), abs=0.015)
     assert missed > 0.1
@@ -46,11 +50,22 @@ def test_a_trial_with_few_seeds_does_not_depend_on_them(trial):
 @pytest.mark.slow
 @pytest.mark.parametrize("trial", CONTROLS, ids=label)
 def test_a_negative_control_has_the_effect_that_the_seeds_assume(trial):
-    trial = replace(error_rate.with_required_seeds(trial), as_implemented=True, draws=Draws(10**6))
-    checks = check_recursion(trial, error_rate.coverage())
-    (check,) = (check for check in checks if check.name == trial.control.failing_check)
+    trial = replace(error_rate.with_required_seeds(trial, seed=10**4), as_implemented=True)
+    level = error_rate.false_alarm_level()
+    _, check = check_recursion(trial, level)
     assert not check.ok
-    if np.isfinite(check.ratio):
-        standard_error = (check.ratio - check.low) / t_quantile(trial.seeds, error_rate.coverage())
-        deviation = standard_error * np.sqrt(trial.seeds)
-        assert check.ratio - check.limit >= error_rate.MIN_EFFECT * deviation
+    if check.low < check.value < np.inf:
+        quantile = t_quantile(trial.seeds, 1 - 2 * level / min(counts_by_case(trial.theorem)))
+        deviation = (check.value - check.low) / quantile * np.sqrt(trial.seeds)
+        assert check.value - check.limit >= error_rate.MIN_EFFECT * deviation
+
+
+@cache
+def counts_by_case(name):
+    theorem = THEOREMS[name]
+    return [count_tests(run_derivation(theorem, case)[0]._facts) for case in theorem.cases]
+
+
+@pytest.mark.slow
+def test_no_trial_has_more_tests_than_the_seeds_assume():
+    assert max(max(counts_by_case(name)) for name in THEOREMS) <= error_rate.MAX_TESTS

@@ -58,7 +58,7 @@ def test_the_example_verifies(tmp_path):
 @pytest.mark.parametrize(("least_steps", "exit_code"), [(1000, 0), (5000, 1)])
 def test_a_long_run_is_verified_only_if_it_can_be_tested(tmp_path, least_steps, exit_code):
     source = example().replace("<= 1,)", f"<= 1, T >= {least_steps})")
-    done = verified(tmp_path, source.replace("T=200", f"T={least_steps}"), "--quick")
+    done = verified(tmp_path, source.replace("T=200", f"T={least_steps + 2}"), "--quick")
 
     assert done.returncode == exit_code
     assert ("no run can test" in done.stdout) == bool(exit_code)
@@ -93,10 +93,10 @@ def test_the_example_has_a_proof_idea_which_check_does_not_need():
     ("pattern", "replacement", "named"),
     [
         ("THEOREMS = .*", "", ["THEOREMS"]),
-        ("(?s)STEP_INEQUALITIES = .*", "", ["STEP_INEQUALITIES", "trials()"]),
+        ("(?s)def trials.*", "", ["trials()"]),
         ("return proof.isolate", "proof.isolate", ["`derive` must return"]),
         ("return proof.isolate.*", "return claim", ["`derive` must return"]),
-        (r'checks\("biased-sgd', 'checks("misspelled', ["STEP_INEQUALITIES", "misspelled"]),
+        (r'Trial\("biased-sgd', 'Trial("misspelled', ["trials()"]),
         ("measure=.*", "", ["biased_sgd.py, line {line}:", "'measure'"]),
     ],
     ids=["theorems", "tables", "return", "isolate", "name", "argument"],

@@ -280,6 +280,7 @@ def test_only_the_kernel_touches_its_private_state():
     }
     writers = {"derivation", "rules", "lyapunov", "gains", "roots"}
     readers = {"basis", "boundary", "check", "declarations", "divisions", "notation", "soundness"}
+    readers.add("stages")
     assert touching == writers | readers
 
 
@@ -287,6 +288,8 @@ def test_only_the_kernel_touches_its_private_state():
 def test_trials_run_the_recursion_of_their_proof():
     for trial in (one for one in TRIALS if one.control is None):
         proved = generic_runs(THEOREMS[trial.theorem].setting, False)[0].trial
+        if trial.theorem not in ("composition-G", "bsp-nonconvex"):  # these also run on a server
+            assert type(trial.algorithm) is type(proved.algorithm), trial
         for field in ("gossip", "optimizer", "initialization", "masks"):
             assert getattr(trial, field) == getattr(proved, field), (trial, field)
         for field in (
@@ -295,12 +298,8 @@ def test_trials_run_the_recursion_of_their_proof():
             "warmup",
             "delay",
             "step_offset",
-            "sqrt_schedule",
             "topology",
             "compressor",
-            "shift_step_size",
-            "ssp_staleness",
-            "moving_rate",
         ):
             default = getattr(type(trial), field)  # a mechanism that is off is a special case
             assert getattr(proved, field) != default or getattr(trial, field) == default, trial

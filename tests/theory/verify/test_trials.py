@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 
 from theory.catalogue import THEOREMS
+from theory.proof.axioms import AXIOMS
 from theory.testbed.trial import Trial
+from theory.verify.error_rate import false_alarm_level, with_required_seeds
 from theory.verify.report import run_trial
 from theory.verify.suite import TRIALS
 
@@ -18,7 +20,7 @@ def label(trial: Trial) -> str:
 @pytest.mark.parametrize("trial", [t for t in TRIALS if t.control is None], ids=label)
 def test_bounds_hold_for_one_worker(trial: Trial) -> None:
     alone = replace(trial, n=1, topology="complete")
-    result = run_trial(alone)
+    result = run_trial(alone, false_alarm_level())
     assert result.ok, result.checks
 
 
@@ -27,25 +29,17 @@ def test_every_theorem_has_a_trial_and_a_negative_control() -> None:
     assert {t.theorem for t in TRIALS if t.control is not None} == set(THEOREMS)
 
 
-def test_negative_controls_cover_the_checks() -> None:
+def test_negative_controls_cover_each_kind_of_check() -> None:
     broken = {t.control.failing_check for t in TRIALS if t.control is not None}
-    assert broken == {
+    assert broken - AXIOMS.keys() == {
         "conditions",
         "identity",
+        "derived",
+        "bound",
         "noise",
         "unbiased",
-        "contraction",
-        "compression",
-        "faithful",
-        "perturbation",
-        "delays",
-        "second_moment",
-        "reach",
-        "views",
-        "bound",
-        "end",
-        "signs",
     }
+    assert broken >= {"independent", "martingale_orthogonal", "contraction", "second_moment"}
 
 
 def test_trials_are_small_enough_for_real_processes() -> None:
@@ -62,6 +56,6 @@ def test_trials_are_small_enough_for_real_processes() -> None:
 def test_control_without_its_fault_is_reported(trial: Trial) -> None:
     """A negative control whose fault is removed must not count as detected."""
     assert trial.control is not None
-    assert run_trial(trial).ok
+    trial = with_required_seeds(trial)
     repaired = replace(trial, control=replace(trial.control, overrides={}))
-    assert not run_trial(repaired).ok
+    assert not run_trial(repaired, false_alarm_level()).ok

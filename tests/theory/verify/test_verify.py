@@ -33,12 +33,10 @@ def test_verify_writes_a_json_report(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert found["slopes"] is None
     assert all(found["symbolic"]["basis"][x] for x in ("assumed", "sampled", "proved"))
     names = [check["name"] for check in found["runs"][0]["stages"]]
-    assert names == [
-        *("conditions", "identity", "noise", "unbiased", "descent"),
-        *("smoothness", "perturbation", "bound"),
-    ]
-    assert {one["trial"]["control"]["fails"] for one in found["controls"]} == {
-        "noise",
+    assert names[:3] == ["conditions", "identity", "derived"]
+    assert {"independent", "bounded_variance", "bound"} < set(names)
+    assert {x["trial"]["control"]["fails"] for x in found["controls"]} == {
+        "independent",
         "conditions",
     }
     printed = capsys.readouterr().out
@@ -74,11 +72,11 @@ def trials(monkeypatch: pytest.MonkeyPatch) -> list[Trial]:
 
 @pytest.mark.slow
 def test_a_control_that_passes_is_a_failure(trials: list[Trial]) -> None:
-    harmless = NegativeControl("nothing at all", "noise", {})
+    harmless = NegativeControl("nothing at all", "independent", {})
     trials.append(replace(trials[0], control=harmless))
     report = quick()
     assert not report.ok
-    assert report.failures == ("fault not detected at noise: nothing at all",)
+    assert report.failures == ("fault not detected at independent: nothing at all",)
     assert main(["verify", NAME, "--quick"]) == 1
 
 
@@ -90,10 +88,24 @@ def test_a_control_must_fail_at_its_own_check(trials: list[Trial]) -> None:
 
 
 @pytest.mark.slow
+def test_a_control_that_names_no_check_of_the_proof_is_a_failure(trials: list[Trial]) -> None:
+    trials.append(replace(trials[0], control=NegativeControl("", "mixing", {"noise": "shared"})))
+    (failure,) = quick().failures
+    assert "mixing was not made" in failure
+
+
+@pytest.mark.slow
+def test_the_seed_selects_the_runs_of_the_trials() -> None:
+    once, again, other = (verify(NAME, quick=True, seed=seed).runs[0] for seed in (3, 3, 4))
+    assert once.checks == again.checks != other.checks
+    assert not set(once.trial.seed_range) & set(other.trial.seed_range)
+
+
+@pytest.mark.slow
 def test_faulty_run_is_a_failure(trials: list[Trial]) -> None:
     trials.append(replace(trials[0], noise="shared"))
     (problem,) = quick().failures
-    assert "noise, descent, bound failed" in problem
+    assert all(name in problem for name in ("independent", "derived", "bound"))
 
 
 @pytest.mark.slow
@@ -134,7 +146,7 @@ def test_a_wrong_constant_of_a_compressor_is_a_failure(
 def test_nonfinite_numbers_produce_valid_json() -> None:
     report = quick()
     run = report.runs[0]
-    checks = (replace(run.checks[0], ratio=float("inf"), low=float("nan")), *run.checks[1:])
+    checks = (replace(run.checks[0], value=float("inf"), low=float("nan")), *run.checks[1:])
     text = json.dumps(as_json(replace(report, runs=(replace(run, checks=checks),))))
     assert "inf" in text
     assert "Infinity" not in text

@@ -9,7 +9,6 @@ from collections.abc import Callable
 
 import numpy as np
 
-from theory.common import choices
 from theory.communication.mixing import edges
 from theory.proof.axioms.base import Terms, axiom, side_condition
 from theory.proof.axioms.neighbours import maps_by_any
@@ -19,6 +18,9 @@ from theory.proof.kinds import SettingKind
 from theory.proof.runs import Array, deviation, mean, next_step
 from theory.statement import Assumption, Status
 from theory.symbols import n, nu
+from theory.testbed.recursions.algorithms import (
+    Pairwise,
+)
 
 
 @axiom(
@@ -35,7 +37,7 @@ def active_unbiased(fixed: Vector, update: Vector, gradients: Vector) -> Terms:
 
 def _is_active_update(ev: Evaluator, part: Callable[[Array], Array], update: Vector) -> bool:
     """In pairwise gossip one *active* worker steps. `part` is `mean` or `deviation`."""
-    return ev.run.trial.gossip == choices.PAIRWISE and ev.equal(update, part(ev.run.g_applied))
+    return isinstance(ev.run.trial.algorithm, Pairwise) and ev.equal(update, part(ev.run.g_applied))
 
 
 @side_condition(
@@ -100,7 +102,9 @@ def random_mixing(before: Vector, after: Vector) -> Terms:
 def _pair_averages(ev: Evaluator, before: Vector, after: Vector) -> bool:
     run = ev.run
     eye = np.eye(ev.run.trial.n)
-    if run.trial.gossip != choices.PAIRWISE or not ev.equal(after, deviation(next_step(run.x))):
+    if not isinstance(run.trial.algorithm, Pairwise) or not ev.equal(
+        after, deviation(next_step(run.x))
+    ):
         return False
     pairs = (eye[i] - eye[j] for i, j in edges(run.trial.topology, run.trial.n))
     # With d = e_i - e_j, the matrix I - d d' / 2 averages workers i and j.

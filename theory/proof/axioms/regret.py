@@ -24,6 +24,9 @@ from theory.symbols import (
     t,
     workers,
 )
+from theory.testbed.recursions.algorithms import (
+    StaleViews,
+)
 
 
 @axiom(Status.ASSUMED, "assumption on Fd", Assumption.BOUNDED_DISTANCE, settings=GENERAL)
@@ -51,7 +54,7 @@ def _mismatches(ev: Evaluator) -> Array:
 
     An update is *misplaced* if it is in only one of the model x_t and the worker's view y_t.
     """
-    if not ev.run.has_stale_views:
+    if not isinstance(ev.run.trial.algorithm, StaleViews):
         return np.full((ev.run.trial.T,) * 2, np.nan)
     return np.asarray(np.abs(ev.run.view_difference))
 

@@ -39,9 +39,13 @@ from theory.communication.mixing import TIME_VARYING, mixing_matrix, period_matr
 from theory.statement import Measure
 from theory.testbed import Floats, LeastSquares, Quadratic
 from theory.testbed.exact.noise import second_moments
-from theory.testbed.graph_constants import COMPRESSED_GOSSIP, CORRECTED_GOSSIP
 from theory.testbed.recursions import compressed, delayed
 from theory.testbed.recursions.affine import affine_scan
+from theory.testbed.recursions.algorithms import (
+    Server,
+    StaleViews,
+    Synchronous,
+)
 from theory.testbed.trial import Trial
 
 
@@ -119,14 +123,13 @@ class ExactMoments:
 def has_exact_moments(trial: Trial) -> bool:
     """Whether exact moments are available for `trial.with_fault()`."""
     trial = trial.with_fault()
-    if trial.gossip in (*CORRECTED_GOSSIP, *COMPRESSED_GOSSIP) or trial.moving_rate:
-        return False
-    if trial.initialization == choices.DISTINCT_STARTS or trial.ssp_staleness is not None:
+    is_plain = isinstance(trial.algorithm, Synchronous | Server | StaleViews)
+    if trial.only_averages or not is_plain:
         return False
 
     w = period_matrices(trial.topology, trial.n)[0]
     linear = trial.topology not in TIME_VARYING and not (trial.warmup or trial.delay)
-    linear = linear and trial.optimizer == "sgd" and (not trial.momentum or is_heavy_ball(trial))
+    linear = linear and (not trial.momentum or is_heavy_ball(trial))
     linear = linear and (trial.compressor == "identity" or _is_sync_stateless_randk(trial))
 
     if isinstance(trial.oracle(), LeastSquares):
@@ -200,7 +203,7 @@ def _from_squares(squares: Floats, perturbation: Floats, oracle: Quadratic) -> E
 
 
 def _is_sync_stateless_randk(trial: Trial) -> bool:
-    stateless = trial.compressor == "randk" and not (trial.residual_weight or trial.shift_step_size)
+    stateless = trial.compressor == "randk" and not trial.residual_weight
     synchronous = trial.topology == "complete" and trial.H == 1 and trial.staleness is None
     return stateless and synchronous and trial.noise == choices.INDEPENDENT
 

@@ -4,9 +4,9 @@ direct      c_i = C(g_i)                                          x <- x - gam m
 difference  c_i = h_i + C(g_i - h_i), h_i <- h_i + a C(g_i - h_i) x <- x - gam mean c_i
             from h_i = 0, with a = 1 (EF21) or a = 1 / (1 + omega) (DIANA)
 
-Error feedback is in `theory.testbed.recursions.simulate`. `second_moments` gives the exact moments
-of `direct` with random-k on quadratics with curvature a and linear terms s_i. Each entry is sent
-with probability k/d and scaled by d/k, so with omega = d/k - 1, in each coordinate,
+`second_moments` gives the exact moments of `direct` with random-k on quadratics with curvature a
+and linear terms s_i. Each entry is sent with probability k/d and scaled by d/k, so with
+omega = d/k - 1, in each coordinate,
 
     E x'^2 = (1 - gam a)^2 E x^2 + gam^2 sigma2/(n d) + gam^2 omega V,
     V = (1/n) (a^2 E x^2 + (1/n) sum_i s_i^2 + sigma2/d)   if every worker draws its own entries,
@@ -29,6 +29,7 @@ from theory.communication.basic_compressors import qsgd, random_k, scaled_sign, 
 from theory.testbed import Floats, Problem, Quadratic
 from theory.testbed.measured import Trajectory
 from theory.testbed.recursions.affine import affine_scan
+from theory.testbed.recursions.algorithms import MeanGradient
 lazy from theory.testbed.trial import Trial
 
 _SKEW_THRESHOLD = 0.25  # skewed noise is positive where standard normal noise exceeds this
@@ -57,6 +58,7 @@ def skew_noise(noise: Floats, size: float) -> Floats:
 
 OVERSCALE = 2.5  # makes the amplified top-k non-contractive
 RANDOM_COMPRESSORS = ("randk", "qsgd")
+CONTRACTIONS = ("identity", "topk", "damped", choices.SCALED_SIGN)
 _TOP_K = {"topk": 1.0, "damped": 0.8, choices.AMPLIFIED_TOP_K: OVERSCALE}
 
 
@@ -92,6 +94,7 @@ def compressor_draws(trial: Trial, d: int) -> Floats:
 
 def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     """Return the trajectories of all seeds, given the gradient noise xi (S, T, n, d)."""
+    assert isinstance(trial.algorithm, MeanGradient)
     step_sizes = trial.step_sizes()
     u = compressor_draws(trial, oracle.d)
     queries, g, decoded, inputs = (np.empty(xi.shape) for _ in range(4))
@@ -106,7 +109,7 @@ def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
         inputs[:, t] = g[:, t] - shift
         correction = compress(trial.compressor, trial.k, inputs[:, t], u[:, t])
         decoded[:, t] = shift + correction
-        shift = shift + trial.shift_step_size * correction
+        shift = shift + trial.algorithm.shift_step_size * correction
         direction = update_direction(trial.optimizer, trial.clip, decoded[:, t].mean(axis=1), t)
         iterates[:, t + 1] = iterates[:, t] - step_sizes[t] * direction
     return Trajectory(queries, g, iterates, decompressed=decoded, inputs=inputs)

@@ -6,7 +6,7 @@ exchange, and H the public estimates of the models:
 choco  H <- H + C(X - H);  X <- X + consensus_step (W H - H)
 dcd    X <- X_prev + C(W X_prev - X_prev + X - X_prev)
 
-With `trial.shift_step_size` = 0, the estimate is C(X). In CHOCO-SGD the compression error stays in
+Without `sends_differences`, the estimate is C(X). In CHOCO-SGD the compression error stays in
 X - H until the next message; in DCD-PSGD it moves the mean model.
 
 D2 and gradient tracking correct for heterogeneous gradients:
@@ -43,25 +43,25 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from theory.common import choices
 from theory.communication.mixing import mixing_matrix
-from theory.testbed import Floats, Problem
+from theory.testbed import Problem
 from theory.testbed.graph_constants import graph_and_consensus_step, push_sum_matrix
 from theory.testbed.measured import Trajectory
+from theory.testbed.recursions import synchronous
+from theory.testbed.recursions.algorithms import Choco, GradientTracking
 from theory.testbed.recursions.compressed import compress, compressor_draws
 from theory.testbed.trial import Trial
 
 
-def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[Any]) -> Trajectory:
-    """Run CHOCO-SGD or DCD-PSGD from models x (S, n, d); from distinct starts, only average.
-
-    xi (S, T, n, ...) holds the gradients' random draws.
-    """
+def run_compressed_gossip(trial: Trial, oracle: Problem, xi: NDArray[Any]) -> Trajectory:
+    """Run CHOCO-SGD or DCD-PSGD; from distinct starts, only average."""
+    is_choco = isinstance(trial.algorithm, Choco)
+    keeps_estimates = trial.algorithm == Choco(sends_differences=True)
+    x = trial.initial_models(oracle)
     graph, consensus_step = graph_and_consensus_step(trial.topology)
     mixing = consensus_step * (mixing_matrix(graph, trial.n) - np.eye(trial.n))
     step_sizes = trial.step_sizes()
     u = compressor_draws(trial, oracle.d)
-    only_averages = trial.initialization == choices.DISTINCT_STARTS
 
     # What is recorded for every step; see `Trajectory`.
     shape = (len(x), trial.T, *x.shape[1:])
@@ -76,25 +76,25 @@ def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[
     m = np.zeros_like(x)
     virtual[:, 0] = x.mean(axis=1)
     e = m
-    h = x if trial.shift_step_size and not only_averages else m
+    h = x if keeps_estimates and not trial.only_averages else m
     for t in range(trial.T):
         # The local step. Only CHOCO-SGD keeps its error between messages.
         queries[:, t] = x
-        e = e if trial.gossip == "choco" else m * 0
-        if not only_averages:
+        e = e if is_choco else m * 0
+        if not trial.only_averages:
             g[:, t] = oracle.stochastic_grads(x, xi[:, t])
         m = trial.momentum * m + g[:, t] if trial.momentum else g[:, t]
         x = x - step_sizes[t] * m
 
         # The exchange; `mixing` is consensus_step (W - I).
         if (t + 1) % trial.H == 0:
-            difference = x - h if trial.gossip == "choco" else mixing @ x_prev + x - x_prev
+            difference = x - h if is_choco else mixing @ x_prev + x - x_prev
             decoded = compress(trial.compressor, trial.k, difference, u[:, t])
             inputs[:, t] = difference / step_sizes[t]
             e = difference - decoded
-            if trial.gossip == "choco":
+            if is_choco:
                 x = x + mixing @ (h + decoded)
-                h = h + decoded if trial.shift_step_size else h
+                h = h + decoded if keeps_estimates else h
             else:
                 x = x_prev + decoded
             x_prev = x
@@ -103,7 +103,7 @@ def run_compressed_gossip(trial: Trial, oracle: Problem, x: Floats, xi: NDArray[
         pending = step_sizes[t] * trial.momentum / (1 - trial.momentum)
         virtual[:, t + 1] = (x - pending * m if pending else x).mean(axis=1)
 
-    if trial.gossip == "dcd":
+    if not is_choco:
         decompressed = g + errors / step_sizes[:, None, None]
         return Trajectory(queries, g, virtual, decompressed=decompressed, inputs=inputs)
     e = np.concatenate((np.zeros_like(errors[:, :1]), errors), axis=1)
@@ -127,7 +127,7 @@ def run_tracking(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajecto
     for t in range(trial.T):
         queries[:, t] = x
         g[:, t] = oracle.stochastic_grads(x, draws[:, t])
-        if trial.gossip == "tracking":
+        if isinstance(trial.algorithm, GradientTracking):
             tracker = tracker + g[:, t] - g_previous
             g_previous = g[:, t]
             x = w @ (x - gam * tracker)
@@ -140,8 +140,14 @@ def run_tracking(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajecto
     return Trajectory(queries, g, virtual)
 
 
-def run_push_sum(trial: Trial, x: Floats) -> Trajectory:
-    """Run push-sum from models x (S, n, d), with query points x / w and virtual iterates mean x."""
+def run_push_sum(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
+    """Run push-sum, with query points x / w and virtual iterates mean x.
+
+    With gradients, the workers mix by P, and only a proof uses the weights.
+    """
+    if not trial.only_averages:
+        return synchronous.run(trial, oracle, draws)
+    x = trial.initial_models(oracle)
     p = push_sum_matrix(trial.topology, trial.n)
     w = np.ones(trial.n)
     seeds, n, d = x.shape

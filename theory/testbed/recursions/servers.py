@@ -1,6 +1,6 @@
-"""Parameter servers whose workers have different objectives: SSP by rounds, and EASGD.
+"""Parameter servers whose workers have different objectives: SSP, EASGD and DoubleSqueeze.
 
-Both record every worker's point y_i and gradient g_i at its own step t.
+All record every worker's point y_i and gradient g_i at its own step t.
 """
 
 from typing import Any
@@ -8,8 +8,10 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from theory.testbed import Problem
+from theory.testbed import Floats, Problem
 from theory.testbed.measured import Trajectory
+from theory.testbed.recursions.algorithms import DoubleSqueeze, ElasticAveraging
+from theory.testbed.recursions.compressed import compress
 from theory.testbed.recursions.events import Ints
 from theory.testbed.recursions.views import server_views, stalest_views
 from theory.testbed.trial import Trial
@@ -21,9 +23,8 @@ def visible_updates(trial: Trial, seed: int, d: int) -> tuple[Ints, Ints]:
     Even entries come from a server that applies updates on arrival. Odd entries stand for a second
     server, and are as stale as the lead allows. With `as_implemented`, there is only the first.
     """
-    assert trial.ssp_staleness is not None
-    order, first = server_views(trial.n, trial.T, trial.ssp_staleness, trial.speeds, seed)
-    stalest = stalest_views(trial.n, trial.T, trial.ssp_staleness).visible
+    order, first = server_views(trial.n, trial.T, trial.lead, trial.speeds, seed)
+    stalest = stalest_views(trial.n, trial.T, trial.lead).visible
     second = first if trial.as_implemented else stalest
     return order, np.where(np.arange(d) % 2, second[..., None], first[..., None])
 
@@ -56,6 +57,7 @@ def run_ssp(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
 
 def run_easgd(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
     """Run synchronous EASGD; v is the mean of the n models and the centre."""
+    assert isinstance(trial.algorithm, ElasticAveraging)
     y, g = np.empty((2, trial.seeds, trial.T, trial.n, oracle.d))
     v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
     x = np.tile(oracle.x0, (trial.seeds, trial.n, 1))
@@ -65,8 +67,42 @@ def run_easgd(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
         g[:, t] = oracle.stochastic_grads(x, draws[:, t])
         x = x - trial.lr * g[:, t]
         if (t + 1) % trial.H == 0:
-            elastic = trial.moving_rate / trial.n * (x - centre)
+            elastic = trial.algorithm.moving_rate / trial.n * (x - centre)
             x = x - elastic
             centre = centre + elastic.sum(axis=1, keepdims=True)
         v[:, t + 1] = (np.einsum("sid->sd", x) + centre[:, 0]) / (trial.n + 1)
     return Trajectory(y, g, v)
+
+
+def run_double_squeeze(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
+    """Run error feedback with one model x (S, d), which all workers share.
+
+    p_i = gam g_i(x) + e_i;  x <- x - mean C(p_i);  e_i <- p_i - C(p_i)
+
+    The server compresses that mean in the same way, and v lacks its residual too.
+    """
+    assert isinstance(trial.algorithm, DoubleSqueeze)
+    step_sizes = trial.step_sizes()
+    y = np.empty(xi.shape)
+    g = np.empty(xi.shape)
+    inputs = np.empty(xi.shape)
+    x = np.tile(oracle.x0, (trial.seeds, 1))
+    e = np.zeros((trial.seeds, trial.T + 1, trial.n, oracle.d))
+    v = np.tile(oracle.x0, (trial.seeds, trial.T + 1, 1))
+    server_residual = np.zeros_like(x)
+
+    for t in range(trial.T):
+        y[:, t] = x[:, None]
+        g[:, t] = oracle.stochastic_grads(y[:, t], xi[:, t])
+
+        p = step_sizes[t] * g[:, t] + trial.residual_weight * e[:, t]
+        inputs[:, t] = p / step_sizes[t]
+        sent = compress(trial.compressor, trial.k, p)
+        e[:, t + 1] = p - sent
+
+        total = sent.mean(axis=1) + server_residual
+        reply = compress(trial.compressor, trial.algorithm.server_k, total)
+        server_residual = total - reply
+        x = x - reply
+        v[:, t + 1] = x - e[:, t + 1].mean(axis=1) - server_residual
+    return Trajectory(y, g, v, residuals=e, inputs=inputs)

@@ -33,9 +33,20 @@ from theory.statement import Assumption
 from theory.testbed import Floats, LeastSquares, Problem
 from theory.testbed.compressor_constants import error_constants
 from theory.testbed.draws import Draws
-from theory.testbed.graph_constants import COMPRESSED_GOSSIP
+from theory.testbed.recursions.algorithms import (
+    DCD,
+    Choco,
+    DoubleSqueeze,
+    MeanGradient,
+    Pairwise,
+    Server,
+    StaleGossip,
+    StaleViews,
+    Synchronous,
+)
 from theory.testbed.recursions.compressed import RANDOM_COMPRESSORS
 from theory.testbed.trial import Trial
+from theory.testbed.weights import WeightedProblem
 from theory.theorem import Theorem
 from theory.verify.measures import is_average
 from theory.verify.search.problems import (
@@ -46,8 +57,9 @@ from theory.verify.search.problems import (
 )
 from theory.verify.search.space import Point
 
-# With any of these parameters or fields, workers hold different models.
-_SEPARATE_MODELS = {"H", "s", "ssp_staleness", "topology", "gossip", "moving_rate"}
+# With any of these parameters or fields, even the algorithms below give workers different models.
+_SEPARATE_MODELS = {"H", "s", "topology", "gossip"}
+_WITH_ONE_MODEL = (Synchronous, MeanGradient, DoubleSqueeze, Server, StaleViews)
 
 
 class Stage(IntEnum):
@@ -120,14 +132,14 @@ class Instance(Trial):
 
     def oracle(self) -> Problem:
         """Return the problem."""
-        if self.gossip != choices.STALE_GOSSIP:
-            return self.objective
-        return WeightedPiecewiseQuadratic.of(self.objective, self.weighted(self.objective).order)
+        if isinstance(weighted := self.with_weights(self.objective), WeightedProblem):
+            return WeightedPiecewiseQuadratic.of(self.objective, weighted.order)
+        return self.objective
 
     @property
     def seed_range(self) -> Sequence[int]:
         """The seeds of the schedules. All runs have one arrival order, with known delays."""
-        return super().seed_range if self.gossip == choices.PAIRWISE else [0] * self.seeds
+        return super().seed_range if isinstance(self.algorithm, Pairwise) else [0] * self.seeds
 
     @property
     def is_random(self) -> bool:
@@ -137,7 +149,7 @@ class Instance(Trial):
             not isinstance(problem, PiecewiseQuadratic)
             or (problem.sigma2 > 0 and problem.distribution != CONSTANT)
             or (self.compressor in RANDOM_COMPRESSORS and self.compressor_error > 0)
-            or (self.gossip == choices.PAIRWISE and self.n > 1)
+            or (isinstance(self.algorithm, Pairwise) and self.n > 1)
         )
 
     @property
@@ -166,12 +178,13 @@ def instance_at(point: Point, theorem: Theorem, setting: ProofSetting) -> Instan
     start = direction * (unit * point.start / sqrt(direction.sum()))
 
     # On an asynchronous server, all workers share one objective.
-    on_server = fields.get("staleness") is not None and fields.get("gossip") != choices.STALE_GOSSIP
+    on_server = isinstance(setting.algorithm, Server | StaleViews)
     pattern = _pattern(point.pattern, 1 if on_server else point.n, point.d)
     if fields.pop("problem", None):
         objective: Problem = _least_squares(point, len(pattern), start, unit)
     else:
         separate = bool(_SEPARATE_MODELS & {*setting.parameters, *setting.trial_fields})
+        separate |= not isinstance(setting.algorithm, _WITH_ONE_MODEL)
         each_smooth = separate or Assumption.EACH_CONVEX in theorem.assumes
         objective = _piecewise(
             point, pattern, start, unit, each_smooth=each_smooth, each_strongly_convex=separate
@@ -194,14 +207,14 @@ def _algorithm(point: Point, setting: ProofSetting) -> dict[str, Any]:
     chosen = dict(setting.trial_fields)
     if point.graph:
         _, separator, damping = chosen["topology"].partition(",gamma=")
-        keeps_damping = chosen.get("gossip") in COMPRESSED_GOSSIP  # it is their consensus step
+        keeps_damping = isinstance(setting.algorithm, Choco | DCD)  # their consensus step
         chosen["topology"] = point.graph + (separator + damping) * keeps_damping
     if point.damping != 1:
         chosen["topology"] += f",gamma={point.damping}"
     if point.compressor:
         chosen |= {"compressor": point.compressor, "k": max(1, int(point.density * point.d))}
-    if point.compressor and chosen.get("server_k"):
-        chosen["server_k"] = max(1, int(point.server_density * point.d))
+    if point.compressor and isinstance(setting.algorithm, DoubleSqueeze):
+        chosen["algorithm"] = DoubleSqueeze(max(1, int(point.server_density * point.d)))
     if point.shared_masks:
         chosen["masks"] = "shared"
     if point.shared_noise:
@@ -227,9 +240,12 @@ def _has_whole_rounds(conditions: tuple[sp.Rel, ...]) -> bool:
 
 def _steps(point: Point, theorem: Theorem, fields: dict[str, Any]) -> tuple[int, int]:
     """Return the statement's T, and the steps to run so that the models at T are recorded."""
-    is_weighted = fields.get("gossip") == choices.STALE_GOSSIP
+    algorithm = fields.get("algorithm")
+    is_weighted = isinstance(algorithm, StaleGossip)
     # Where a step is one gradient and each worker takes equally many, a round has n steps.
-    by_clocks = is_weighted or "sqrt_schedule" in fields or fields.get("as_implemented", False)
+    by_clocks = (
+        is_weighted or isinstance(algorithm, StaleViews) or fields.get("as_implemented", False)
+    )
     period = fields.get("H", 1) * (point.n if by_clocks else 1)
 
     horizon = round(point.T * point.lag) if point.in_lags else point.T

@@ -10,7 +10,13 @@ from theory.common import choices
 from theory.communication.mixing import TIME_VARYING
 from theory.proof.setting import ProofSetting
 from theory.statement import Assumption
-from theory.testbed.graph_constants import COMPRESSED_GOSSIP
+from theory.testbed.recursions.algorithms import (
+    DCD,
+    Choco,
+    Pairwise,
+    Server,
+    StaleViews,
+)
 from theory.theorem import Theorem
 from theory.verify.search.problems import CONSTANT, NORMAL, TWO_POINTS
 
@@ -140,7 +146,7 @@ def _objectives(assumes: frozenset[Assumption], setting: ProofSetting) -> Space:
         else:
             space["tail"] = (1.0, 0.0, -1.0)
 
-    on_server = choices.NUM_WORKERS in setting.parameters and "gossip" not in setting.trial_fields
+    on_server = isinstance(setting.algorithm, Server | StaleViews)
     if Assumption.IDENTICAL_OBJECTIVES in assumes or on_server:
         return space
     space |= {"heterogeneity": _SIZES, "pattern": _PATTERNS}
@@ -186,7 +192,7 @@ def _graphs(assumes: frozenset[Assumption], setting: ProofSetting) -> Space:
 
     space: Space = {"graph": (*undirected, "exponential")}
     has_consensus_step = choices.CONSENSUS_STEP in setting.parameters
-    if fields.get("gossip") not in COMPRESSED_GOSSIP and not has_consensus_step:
+    if not isinstance(setting.algorithm, Choco | DCD) and not has_consensus_step:
         space["damping"] = (1.0, 1.9, 1.45, 0.5, 0.1, 0.03, 0.01, 0.003)
     return space
 
@@ -214,13 +220,13 @@ def _compressors(assumes: frozenset[Assumption], setting: ProofSetting) -> Space
 
 
 def _schedules(setting: ProofSetting) -> Space:
-    if setting.trial_fields.get("gossip") == choices.PAIRWISE:
+    if isinstance(setting.algorithm, Pairwise):
         return {"takes_turns": (True,)}
     if not {choices.NUM_WORKERS, "s"} & set(setting.parameters):
         return {}
 
     space: Space = {"s": _PARAMETERS["s"], "takes_turns": ("s" not in setting.parameters,)}
-    if not {"speeds", "gossip"} & set(setting.trial_fields):
+    if "speeds" in setting.algorithm.options and "speeds" not in setting.trial_fields:
         stalest = (choices.STALEST_VIEWS,) if choices.DISTANCE_BOUND in setting.parameters else ()
         space["speeds"] = (choices.EQUAL_SPEEDS, "random", choices.ONE_STRAGGLER, *stalest)
     return space

@@ -12,9 +12,8 @@ from theory.verify.search.ratios import Sides
 
 # The fields of a trial that are printed if they differ from their defaults.
 _OPTIONS = (
-    *("H", "warmup", "delay", "momentum", "staleness", "ssp_staleness", "speeds", "topology"),
-    *("moving_rate", "compressor", "k", "masks", "noise", "clip", "step_offset", "sqrt_schedule"),
-    *("server_k", "unit_mean_weights"),
+    *("algorithm", "H", "warmup", "delay", "momentum", "staleness", "speeds", "topology"),
+    *("compressor", "k", "masks", "noise", "clip", "step_offset"),
 )
 
 
@@ -38,7 +37,7 @@ def describe_instance(theorem: Theorem, instance: Instance, values: Mapping[str,
 
 def _problem(instance: Instance) -> Iterator[str]:
     problem = instance.objective
-    if instance.initialization == choices.DISTINCT_STARTS:
+    if instance.only_averages:
         yield f"X_0 = {_array(instance.models)}"
     elif isinstance(problem, LeastSquares):
         yield f"least squares from 0, with rows {_array(problem.a)} and targets {_array(problem.y)}"

@@ -1,0 +1,78 @@
+"""Synchronous SGD with local steps, gossip, momentum, a constant delay and compression.
+
+    y_i = x_i of `delay` steps before;  m_i <- mom m_i + g_i(y_i);  x_i <- x_i - gam m_i
+
+Workers communicate in each of the first `warmup` steps, and then every H steps. They mix after that
+step, x <- W x, or before it. With a compressor, they send the sum d_i of their steps since the
+previous exchange, which left them at s_i:
+
+    p_i = d_i + e_i;  x_i <- sum_j W_ij (s_j - C(p_j));  e_i <- p_i - C(p_i)
+
+Here v = mean x - mean e - gam mom/(1 - mom) mean m moves by -gam/(1 - mom) mean g. Without error
+feedback, the error C(p_i) - p_i also moves v; it is added to the round's last gradient.
+"""
+
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from theory.common import choices
+from theory.testbed import Problem
+from theory.testbed.graph_constants import mixing_matrices
+from theory.testbed.measured import Trajectory
+from theory.testbed.recursions.compressed import compress, compressor_draws
+from theory.testbed.trial import Trial
+
+
+def run(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
+    """Return the trajectories of all seeds. From distinct starts, the workers only average."""
+    step_sizes = trial.step_sizes()
+    matrices = mixing_matrices(trial.topology, trial.n)  # the rounds take them in turn
+    exchanges = [*range(trial.warmup), *range(trial.warmup + trial.H - 1, trial.T, trial.H)]
+    matrix_at = {t: matrices[index % len(matrices)] for index, t in enumerate(exchanges)}
+
+    # What is recorded: the models before each step, the gradients and the mean momentum.
+    models = np.empty((trial.seeds, trial.T + 1, trial.n, oracle.d))
+    g = np.zeros((trial.seeds, trial.T, trial.n, oracle.d))
+    pending = np.zeros((trial.seeds, trial.T + 1, oracle.d))
+    if compresses := trial.compressor != "identity":
+        u = compressor_draws(trial, oracle.d)
+        inputs, errors = np.zeros((2, *g.shape))
+        residuals = np.zeros_like(models)
+
+    x = s = models[:, 0] = trial.initial_models(oracle)
+    m = d = e = np.zeros_like(x)
+    for t, gam in enumerate(step_sizes):
+        if not trial.only_averages:
+            g[:, t] = oracle.stochastic_grads(models[:, max(t - trial.delay, 0)], draws[:, t])
+        m = trial.momentum * m + g[:, t] if trial.momentum else g[:, t]
+        if trial.momentum:
+            pending[:, t + 1] = gam * trial.momentum / (1 - trial.momentum) * m.mean(axis=1)
+
+        w = matrix_at.get(t)
+        if not compresses:
+            if w is not None and trial.gossip == choices.MIX_THEN_STEP:
+                x = w @ x - gam * m
+            else:
+                x = x - gam * m if w is None else w @ (x - gam * m)
+        elif w is None:
+            d = d + gam * m
+            x = s - d
+            residuals[:, t + 1] = e
+        else:
+            p = d + gam * m + trial.residual_weight * e
+            sent = compress(trial.compressor, trial.k, p, u[:, t])
+            x = s = w @ (s - sent)
+            d = np.zeros_like(x)
+            e = residuals[:, t + 1] = p - sent
+            inputs[:, t], errors[:, t] = p / gam, -e / gam
+        models[:, t + 1] = x
+
+    y = models[:, np.maximum(np.arange(trial.T) - trial.delay, 0)]
+    v = np.einsum("stid->std", models) / trial.n - pending
+    if not compresses:
+        return Trajectory(y, g, v)
+    if trial.residual_weight:
+        return Trajectory(y, g, v - residuals.mean(axis=2), residuals=residuals, inputs=inputs)
+    return Trajectory(y, g, v, decompressed=g + errors, inputs=inputs)
