@@ -88,6 +88,9 @@ class BaseCompressor(ComponentSpec):
     keeps_scale: ClassVar[bool | None] = None
     keeps_zeros: ClassVar[bool | None] = None
     stalls_under_adam: ClassVar[bool | None] = None
+    # Shortcuts that replace `decode`. They are asked of the codec, so a user's class has none.
+    _decodes_by_index: ClassVar[bool] = False  # `sparse_message`, in sparse.py
+    _decodes_by_blocks: ClassVar[bool] = False  # `_block_decoder`, in blocks.py
 
     @property
     def without_collectives(self) -> Any:
@@ -247,7 +250,7 @@ class MayBeSelf:
         return instance if value is None else value
 
 
-def is_sparse(part: object) -> bool:
-    """Return whether a compressor or a channel state has a `sparse_message` for every payload."""
+def is_sparse(state: object) -> bool:
+    """Return whether a channel state has a `sparse_message` for every payload."""
     # The type is asked first, since a wrapper may forward attributes and decode in its own way.
-    return hasattr(type(part), "decodes_by_index") and getattr(part, "decodes_by_index", False)
+    return hasattr(type(state), "decodes_by_index") and getattr(state, "decodes_by_index", False)

@@ -5,12 +5,16 @@ is used as soon as it is decoded, the vector is never stored and never passes th
 A device array is a single block (mpiddl/arrays/__init__.py).
 """
 
+from typing import ClassVar
+
 from mpiddl.arrays import Array, block_slices_of, ceil_div, namespace
 from mpiddl.compression.base import BlockDecoder, MessageKey
 
 
 class DecodesByBlocks:
     """A mixin for compressors that can decode any block of a payload by itself."""
+
+    _decodes_by_blocks: ClassVar[bool] = True
 
     def _block_decoder(self, payload: Array, like: Array) -> BlockDecoder:
         """Return the decoder of `payload`, which encodes a vector like `like` (b,)."""
@@ -19,13 +23,6 @@ class DecodesByBlocks:
     def decode(self, payload: Array, out: Array, key: MessageKey) -> None:
         """Decode `payload`, uint8 (used,), into `out` (b,)."""
         decode_all(self._block_decoder(payload, out), out)
-
-
-def has_block_decoder(compressor: object) -> bool:
-    """Return whether a block decoder can stand in for `decode`, which a subclass may override."""
-    if not isinstance(compressor, DecodesByBlocks):
-        return False
-    return getattr(compressor.decode, "__func__", None) is DecodesByBlocks.decode
 
 
 def decode_all(decode: BlockDecoder, out: Array) -> None:

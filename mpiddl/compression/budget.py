@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from math import sqrt
 
-from mpiddl.arrays import Array, defensive_copy, l2_norm, namespace, on_host
+from mpiddl.arrays import Array, l2_norm, namespace, on_host
 from mpiddl.compression import Compressor, Contractive, MessageKey, compressors
 from mpiddl.compression.base import IF_INNER_KEEPS_ZEROS
 from mpiddl.compression.identity import Identity
@@ -69,7 +69,7 @@ class ErrorBudget(AdaptiveWrapper):
             middle = (first + last) // 2
             used = self.encode_with(middle, v, payload, key)
             encoded = payload[: used - 1]  # without the selector byte
-            within = self._error(self.delegates[middle], encoded, v, key) <= limit  # False for NaN
+            within = self._error(middle, encoded, v, key) <= limit  # False for NaN
             if on_host(within.reshape(1))[0]:
                 last = middle
             else:
@@ -77,9 +77,9 @@ class ErrorBudget(AdaptiveWrapper):
 
         return self.encode_with(last, v, payload, key)
 
-    def _error(self, compressor: Compressor, payload: Array, v: Array, key: MessageKey) -> Array:
-        """Return the norm of the difference between the decoded `payload` and `v` (b,)."""
+    def _error(self, index: int, payload: Array, v: Array, key: MessageKey) -> Array:
+        """Return the distance of `v` (b,) from the `payload` of the candidate at `index`."""
         decoded = namespace(v).empty_like(v)
-        compressor.decode(defensive_copy(payload, compressor), decoded, key)
+        self._codecs[index].decode(payload, decoded, key)
         decoded -= v
         return l2_norm(decoded)

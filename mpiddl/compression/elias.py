@@ -44,6 +44,7 @@ class Elias(QSGD):
     keeps_scale = True
     keeps_zeros = True
     stalls_under_adam = False
+    _decodes_by_blocks = False  # its codes have no fixed positions
 
     def __post_init__(self) -> None:
         super().__post_init__()

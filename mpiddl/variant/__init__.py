@@ -26,7 +26,7 @@ from mpiddl.comm.collectives.native import require_tags
 from mpiddl.compression import Channel
 from mpiddl.compression.after import DelayedCompression
 from mpiddl.compression.channels import parse_channel
-from mpiddl.compression.identity import Identity
+from mpiddl.compression.identity import is_exact_identity
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import BucketPlan
 from mpiddl.optim import InnerOuterPair, OptimizerConfig, Optimizers, optimizers
@@ -63,7 +63,7 @@ def check_warmup(
         )
 
     compressor = channel.compressor
-    if isinstance(compressor, Identity) and compressor.error_bound(REFERENCE_LENGTH).delta == 1:
+    if is_exact_identity(compressor, REFERENCE_LENGTH):
         return
     later = compressor
     if isinstance(compressor, DelayedCompression):

@@ -21,7 +21,7 @@ from mpiddl.architecture.dcd import DCD
 from mpiddl.architecture.ecd import ECD
 from mpiddl.architecture.neighbours import GraphArchitecture
 from mpiddl.architecture.scatter import nested_compressors, reduce_mode, uses_scatter
-from mpiddl.arrays import ceil_div
+from mpiddl.arrays import ceil_div, is_builtin
 from mpiddl.compression import Channel, Compressor, MessageKey, Unbiased
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.diana import Diana
@@ -238,11 +238,9 @@ def _typical_error(compressor: Compressor, b: int) -> float:
 
     The constants are worst cases: `sign` has delta = 1 / b, yet loses only a third of such a v.
     """
-    parts = nested_compressors(compressor)
-    is_builtin = all(type(part).__module__.startswith("mpiddl.compression") for part in parts)
     worst_error = _worst_error(compressor, b)
     # A user's code is run only on the user's vectors.
-    if not is_builtin or not worst_error or not b:
+    if not all(map(is_builtin, nested_compressors(compressor))) or not worst_error or not b:
         return worst_error
 
     while isinstance(compressor, StagedWrapper):  # its first messages are compressed less

@@ -12,7 +12,7 @@ import torch
 
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.arrays import Array
-from mpiddl.compression import Channel, ChannelState, MessageKey
+from mpiddl.compression import Channel, ChannelState, MessageKey, is_uncompressed
 from mpiddl.compression.direct import CompressorState, MemorylessChannel
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
@@ -147,7 +147,7 @@ class Algorithm:
         # Classify what the workers exchange.
         self.blocking_allreduce = isinstance(parsed.architecture, AllReduce) and not sync.staleness
         self.averages_gradients = self.blocking_allreduce and sync.period == 1 and outer is None
-        self.compresses = str(channel) != "identity"
+        self.compresses = not is_uncompressed(channel)
         self.is_like_ddp = self.averages_gradients and not self.compresses  # which keeps no state
         self.has_outer = outer is not None
         self.averages_exactly = outer is None and is_plain_average(parsed)

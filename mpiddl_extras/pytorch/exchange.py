@@ -186,6 +186,7 @@ class ModelExchange(Session):
                 self.model,
                 tables,
                 gradient_as_bucket_view=self.options.gradient_as_bucket_view,
+                compresses=algorithm.compresses,
                 warns=not self.options.can_switch_variant,
             )
             self.guard = self.reducer.guard  # None unless gradients are compressed

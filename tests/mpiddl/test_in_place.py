@@ -9,7 +9,6 @@ import pytest
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.arrays import BLOCK_ENTRIES, on_host
 from mpiddl.comm.simulated import Simulator
-from mpiddl.compression import MessageKey, avoid_copies
 from mpiddl.compression.identity import Identity
 from mpiddl.core import Core, replica_for
 from mpiddl.event_log import NoRecorder
@@ -201,13 +200,3 @@ def test_subclasses_of_identity_and_sgd_get_whole_vectors(text, monkeypatch):
     expected = [models(train(variant, in_place=False)) for variant in variants]
     monkeypatch.setattr("mpiddl.arrays.BLOCK_ENTRIES", 16)
     assert [models(train(variant, in_place=True)) for variant in variants] == expected
-
-
-def test_a_subclass_of_identity_still_decodes():
-    class Doubling(Identity):
-        def decode(self, payload, out, key):
-            out[...] = 2 * payload.view(out.dtype)
-
-    v = np.ones(3)
-    state = avoid_copies(Doubling().open(v, MessageKey(0, 0, 0), False), in_place=True)
-    assert list(state.decode_message(1, state.encode_message(v))) == [2, 2, 2]

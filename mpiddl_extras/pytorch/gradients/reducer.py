@@ -56,6 +56,7 @@ class Reducer:
         model: nn.Module,
         tables: Sequence[int],
         gradient_as_bucket_view: bool,
+        compresses: bool,
         warns: bool,
     ) -> None:
         self._flat = flat
@@ -80,7 +81,6 @@ class Reducer:
         self.allreduce = parse_allreduce("auto" if auto else "recursive_doubling")
         self.guard: CompressionGuard | None = None
         averages_gradients = core.variant.optimizers.inner is None
-        compresses = str(channel) != "identity"
         if averages_gradients and compresses:
             self.guard = CompressionGuard(core, LastMean(self.parameters), self.bypass, warns)
         # a plain cast to half precision needs the loss scale, as the backward pass does

@@ -30,6 +30,7 @@ from mpiddl.comm.collectives.broadcast import broadcast
 from mpiddl.comm.engine import Task
 from mpiddl.compression import ChannelState, Compressor, MessageKey, Shapes
 from mpiddl.compression.channels import parse_channel
+from mpiddl.compression.codec import codec_of
 from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.errors import ConfigurationError
 from mpiddl_extras.rules.runtime.unsent import (
@@ -101,9 +102,10 @@ def encode(text: str, v: Array, key: MessageKey) -> Message:
     """Compress v (b,) without any state."""
     compressor = compressor_of(text, key.shapes)
     buffer = np.empty(compressor.wire_format(v.size, v.dtype).nbytes, np.uint8)
-    payload = buffer[: compressor.encode(defensive_copy(v, compressor), buffer, key)]
+    codec = codec_of(compressor)
+    payload = buffer[: codec.encode(v, buffer, key)]
     decoded = np.empty_like(v)
-    compressor.decode(defensive_copy(payload, compressor), decoded, key)
+    codec.decode(payload, decoded, key)
     return Message(text, key, decoded, payload)
 
 
@@ -265,8 +267,7 @@ def _exchange(
         term = buffer
         if key := sent[source].key:
             term = np.empty_like(total)
-            compressor = compressor_of(sent[source].compressor, key.shapes)
-            compressor.decode(defensive_copy(buffer, compressor), term, key)
+            codec_of(compressor_of(sent[source].compressor, key.shapes)).decode(buffer, term, key)
             if factors[source] != 1:
                 term *= factors[source]
         weight = weights[comm.rank, source]

@@ -104,7 +104,7 @@ def test_a_repeated_entry_counts_once(form):
 @pytest.mark.parametrize("channel", ["ef:0.7+topk:0.1*sign", "topk:0.2*qsgd:4", "ef+threshold:1"])
 def test_adding_by_index_equals_dense_decoding(form, channel, monkeypatch):
     by_index = moved(normal(3, 3, 200), form, channel, "sgd:2")
-    monkeypatch.setattr(IndexedSparsifier, "decodes_by_index", False)
+    monkeypatch.setattr(IndexedSparsifier, "_decodes_by_index", False)
     assert np.array_equal(moved(normal(3, 3, 200), form, channel, "sgd:2"), by_index)
 
 
@@ -124,7 +124,7 @@ def test_long_and_short_lists_of_indices_are_coded_alike(spacing, monkeypatch):
 @both_forms
 @pytest.mark.parametrize("by_index", [True, False])
 def test_a_worker_holds_little_more_than_its_residual(form, by_index, monkeypatch):
-    monkeypatch.setattr(IndexedSparsifier, "decodes_by_index", by_index)
+    monkeypatch.setattr(IndexedSparsifier, "_decodes_by_index", by_index)
     updates, held = normal(2, 4, 100_000), []
 
     def measure(core):

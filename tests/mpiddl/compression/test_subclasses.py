@@ -1,12 +1,15 @@
 """No shortcut for a built-in compressor passes over the methods of a user's subclass."""
 
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 
+import numpy as np
 import pytest
 
 from mpiddl import Run, problem, simulate
-from mpiddl.compression import compressors
-from mpiddl.compression.direct import CompressorState
+from mpiddl.compression import MessageKey, avoid_copies, compressors, decodes_by_blocks
+from mpiddl.compression.base import is_sparse
+from mpiddl.compression.direct import MIN_BLOCKWISE_ENTRIES, CompressorState, MemorylessChannel
+from mpiddl.compression.error_feedback import ErrorFeedback
 from mpiddl.compression.powersgd import PowerSGD
 from mpiddl.errors import ConfigurationError
 from mpiddl.names import parse_variant
@@ -35,22 +38,21 @@ def subclass(base, method, factor):
     return {"encode": Encoding, "decode": Decoding}[method]
 
 
-@pytest.mark.sampled
-@pytest.mark.parametrize("cell", ["bsp / allreduce", "local:2 / ps", "ssp:1 / allreduce"])
-@pytest.mark.parametrize("feedback", ["", "ef+"])
+@pytest.mark.parametrize("channel", [MemorylessChannel, ErrorFeedback])
 @pytest.mark.parametrize("method", ["encode", "decode"])
 @pytest.mark.parametrize("text", BUILT_IN)
-def test_an_override_that_gives_zeros_stops_training(text, method, feedback, cell, monkeypatch):
-    name, colon, options = text.partition(":")
-    base, objective = compressors[name], problem("iso", 3, 0)
+def test_an_override_that_gives_zeros_takes_effect_on_a_long_vector(text, method, channel):
+    """Long vectors are decoded by index, by blocks or as views, unless the codec is a user's."""
+    built_in = compressors.parse(text)
+    own = subclass(type(built_in), method, 0)(**asdict(built_in))
+    v = np.random.default_rng(0).normal(size=MIN_BLOCKWISE_ENTRIES)
+    state = avoid_copies(channel(own).open(v, MessageKey(0, 0, 0)), in_place=True)
 
-    def distance_moved(factor):
-        monkeypatch.setitem(compressors._components, "users", subclass(base, method, factor))
-        variant = f"{cell} / {feedback}users{colon}{options} / sgd:0.1"
-        return abs(simulate(Run(variant, objective, 4))[0].x - objective.start()).max()
-
-    assert distance_moved(0) < 1e-12
-    assert distance_moved(1) > 0.01
+    assert not is_sparse(state)
+    assert not decodes_by_blocks(state)
+    assert not state.decode_message(0, state.encode_message(v)).any()
+    if channel is ErrorFeedback:
+        assert np.array_equal(state.residual, v)
 
 
 def distance_moved_by(cls, options, monkeypatch):
