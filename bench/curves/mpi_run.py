@@ -11,6 +11,7 @@ from bench.predictions.translate import algorithm_of, missing_parts
 from mpiddl.architecture.allreduce import AllReduce, group_size
 from mpiddl.architecture.scatter import uses_scatter
 from mpiddl.event_log import EVENT_FIELDS
+from mpiddl.traits import ArchitectureTraits
 
 
 def measurements(outcome: Outcome) -> dict[str, Any]:
@@ -77,6 +78,6 @@ def excess_warning(spec: VariantSpec, outcome: Outcome) -> str:
 
     remedy = "compress more, or use identity"
     scatter_sends_less = uses_scatter("auto", compressor, (), problem.layout.size, problem.dtype, n)
-    if scatter_sends_less and getattr(architecture, "collective", "") != "auto":
+    if scatter_sends_less and ArchitectureTraits(architecture).collective != "auto":
         remedy = "use allreduce:auto or allreduce:reduce=scatter"
     return f"sends more than a dense all-reduce: {remedy}"

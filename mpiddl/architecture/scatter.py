@@ -42,6 +42,7 @@ from mpiddl.compression import (
     open_state,
 )
 from mpiddl.errors import ConfigurationError
+from mpiddl.traits import ChannelTraits, CompressorTraits
 
 REDUCE_MODES = ("gather", "scatter", "auto", "sum")
 OWNER_STREAM = 1  # the owners' message stream; messages to owner j use stream 2 j, as with servers
@@ -102,13 +103,13 @@ def nested_compressors(compressor: Any) -> Iterator[Any]:
     """Yield `compressor`, and then each one that it wraps."""
     while compressor is not None:
         yield compressor
-        compressor = getattr(compressor, "inner", None)
+        compressor = CompressorTraits(compressor).inner
 
 
 def _unsupported_reason(compressor: Compressor) -> str:
     """Return why `compressor` cannot be sharded, with the remedy; empty if it can or is summed."""
     for nested in nested_compressors(compressor):
-        if nested.allreducible and getattr(nested, "name", "") == "terngrad":
+        if nested.allreducible and CompressorTraits(nested).name == "terngrad":
             return f"{nested} shares one scale between all ranks: use {nested.without_collectives}"
         if hasattr(nested, "layers") and not compressor.allreducible:  # a low-rank compressor
             return f"{nested} factors whole layers: use ef+powersgd, whose factors are summed"
@@ -140,7 +141,7 @@ class ShardedChannel:
         n = context.comm.size
 
         owner_channel: Any = channel
-        if getattr(channel, "momentum", False):
+        if ChannelTraits(channel).momentum:
             owner_channel = channel_types["ef"](channel.compressor)
         if context.bucket.optimizers.scales_mean and hasattr(owner_channel, "decay"):
             owner_channel = replace(owner_channel, decay=min(owner_channel.decay, MAX_OWNER_DECAY))

@@ -16,6 +16,7 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.compression.sparse_entries import SparseEntries
 from mpiddl.registry import ComponentSpec
+from mpiddl.traits import CompressorTraits
 
 type Shapes = tuple[tuple[int, ...], ...]
 """Shapes of the layers that a vector is made of, in order."""
@@ -123,7 +124,7 @@ def declares(part: object, attribute: str, default: bool = False) -> bool:
 
 def keeps_zeros(compressor: object) -> bool:
     """Return whether `compressor` is known to decode every zero as zero."""
-    inner = getattr(compressor, "inner", None)
+    inner = CompressorTraits(compressor).inner
     passes_zeros_on = hasattr(type(compressor), "delegates") and (
         inner is None or keeps_zeros(inner)
     )

@@ -23,6 +23,7 @@ from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.compression.sparse import WithValueCompressor
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import split_unquoted
+from mpiddl.traits import CompressorTraits
 
 # imported here, so that the registry need not scan the package
 CHANNEL_MODULES = diana, difference, ecq, error_feedback, low_pass, momentum_correction
@@ -50,7 +51,7 @@ def parse_channel(text: str) -> Channel:
         if needs_bound:
             nested.error_bound(maxsize)  # raises if there is no error bound for long vectors
         needs_bound = bool(plus) or isinstance(nested, WithValueCompressor)
-        nested = getattr(nested, "inner", None)
+        nested = CompressorTraits(nested).inner
 
     if not plus:
         return MemorylessChannel(compressor)

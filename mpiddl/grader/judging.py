@@ -21,6 +21,7 @@ from mpiddl.grader.diagnostics import (
 from mpiddl.grader.runs import Outcome, Program, Runner, first_ranks
 from mpiddl.optim.rates import Rate
 from mpiddl.problems import Problem
+from mpiddl.traits import OptimizerTraits
 
 ROUNDS = 12  # after any warm-up
 LONG_RUN = 1000  # in rounds; the end of a longer run says little about its start
@@ -72,7 +73,7 @@ def warmup_rounds(part: object) -> int:
 
 def step_size(variant: mpiddl.Variant) -> float:
     """Return the inner optimizer's base step size or, if that is absent or 1, the outer one's."""
-    rate = getattr(variant.optimizers.inner, "rate", 1)
+    rate = OptimizerTraits(variant.optimizers.inner).rate
     if rate == 1:
         rate = getattr(variant.optimizers.outer, "rate", LR)
     return float(rate.base if isinstance(rate, Rate) else rate)

@@ -18,6 +18,7 @@ from mpiddl.compression.wrappers import AdaptiveWrapper, StagedWrapper
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Registry, split_arguments
 from mpiddl.system.signatures import signature
+from mpiddl.traits import ArchitectureTraits
 from mpiddl.variant import Variant, default_optimizers, refuse_implied_local_adam
 
 type Recipe = Callable[..., Variant]
@@ -127,7 +128,7 @@ def _overridden(name: str, variant: Variant, overrides: dict[str, Any]) -> Varia
         if value is None:
             continue
         if option == "down":
-            value = _downlink(getattr(variant.architecture, "down", "identity"), str(value))
+            value = _downlink(ArchitectureTraits(variant.architecture).down, str(value))
         if option == "compressor":
             variant = _with_compressor(variant, str(value))
         elif option in QUANTIZER_OPTIONS:

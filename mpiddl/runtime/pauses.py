@@ -13,6 +13,7 @@ from mpiddl.comm.engine import Handle, Task
 from mpiddl.errors import MpiddlError
 from mpiddl.runtime.coordinator import WAIT, Coordinator
 from mpiddl.runtime.driver import Driver
+from mpiddl.traits import ArchitectureTraits
 
 
 class Session(Protocol):
@@ -65,7 +66,7 @@ def excused(sessions: Iterable[Session], ranks: Collection[int]) -> Iterator[Non
         for session in sessions:
             core = session._coordinator.core
             is_own = core.is_worker and session._thread is threading.current_thread()
-            backups = getattr(core.variant.architecture, "backup", 0)
+            backups = ArchitectureTraits(core.variant.architecture).backup
             if is_own and backups:
                 _announce_limit(session, ranks, core.clock)
                 planned_rounds = core.recorder.worker_rounds[core.comm.rank]

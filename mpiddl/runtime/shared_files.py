@@ -6,6 +6,7 @@ from typing import Any
 
 from mpiddl.architecture.topology import is_path
 from mpiddl.system.inputs.loading import Reader, read_on_rank_0
+from mpiddl.traits import ArchitectureTraits
 lazy from mpiddl.schedule.timed import TimedSchedule
 lazy from mpiddl.system.inputs.graphs import read_graph
 lazy from mpiddl.system.inputs.times import read_times
@@ -21,7 +22,7 @@ def shared_files(comm: Any, *variants: Any) -> AbstractContextManager[None]:
 
 
 def _files(variant: Any) -> Iterator[tuple[Reader[Any], str]]:
-    graph = getattr(variant.architecture, "graph", None)
+    graph = ArchitectureTraits(variant.architecture).graph
     if graph is not None and is_path(str(graph)):
         yield read_graph, str(graph)
     if isinstance(variant.schedule, TimedSchedule) and isinstance(variant.schedule.backward, str):

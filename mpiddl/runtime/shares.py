@@ -24,6 +24,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.optim import InnerOuterPair
 from mpiddl.optim.momentum import Momentum
 from mpiddl.optim.sgd import SGD
+from mpiddl.traits import ArchitectureTraits
 from mpiddl.variant import Variant
 lazy from mpiddl.architecture.parameter_server import ParameterServer
 
@@ -74,7 +75,8 @@ def obstacle_to_weights(variant: Variant) -> str:
     outer = variant.optimizers.outer
     if type(architecture) not in (AllReduce, ParameterServer, Shared):
         return f"{architecture} applies no mean of the workers' updates"
-    if getattr(architecture, "backup", 0) or getattr(architecture, "quorum", "all") != "all":
+    traits = ArchitectureTraits(architecture)
+    if traits.backup or traits.quorum not in ("", "all"):
         return f"under {architecture}, timing decides whose updates are in a round"
     if variant.optimizers.scales_mean or isinstance(outer, InnerOuterPair):
         return f"{outer} needs more than the mean of the updates"

@@ -34,6 +34,7 @@ from mpiddl.optim.sgd import SGD
 from mpiddl.registry import Implicit, unknown_message
 from mpiddl.schedule import Schedule, schedules
 from mpiddl.synchronization import ManualPeriod, Synchronization, synchronizations
+from mpiddl.traits import ArchitectureTraits, ChannelTraits, OptimizerTraits
 from mpiddl.variant.spelling import DEFAULT_PARTS, normalized_parts, split
 
 __all__ = ["Variant", "check_warmup", "parse_channel", "split"]
@@ -157,7 +158,7 @@ class Variant:
     @property
     def lacks_gamma(self) -> bool:
         """Whether it mixes along a graph, and leaves the consensus step size to the default."""
-        return isinstance(getattr(self.architecture, "gamma", None), Implicit)
+        return isinstance(ArchitectureTraits(self.architecture).gamma, Implicit)
 
     def with_gamma(self) -> Variant:
         """Return the same variant with any default gamma typed, so that it runs even to diverge."""
@@ -193,7 +194,7 @@ class Variant:
             )
 
         self._check_error_feedback()
-        if clocks := getattr(self.optimizers.outer, "warmup", 0):
+        if clocks := OptimizerTraits(self.optimizers.outer).warmup:
             check_warmup(self.optimizers.outer, clocks, self.sync, self.architecture, self.channel)
         self._check_compressor()
         self._check_optimizers(problem)
@@ -211,7 +212,7 @@ class Variant:
                 f"model updates: use {self.optimizers.outer}>sgd:1, or efg+{channel.compressor} "
                 "for feedback on gradients"
             )
-        if getattr(channel, "on_gradients", False) and inner is not None:
+        if ChannelTraits(channel).on_gradients and inner is not None:
             raise ConfigurationError(
                 f"{channel} is error feedback on gradients, but {self.sync} / {self.architecture} "
                 f"with a local optimizer sends model updates: use ef+{channel.compressor}"
@@ -220,7 +221,7 @@ class Variant:
     def _check_compressor(self) -> None:
         compressor = self.channel.compressor
         synchronous = not self.sync.staleness
-        if getattr(self.optimizers.outer, "outer_is_identity", False):
+        if OptimizerTraits(self.optimizers.outer).outer_is_identity:
             compressor.error_bound(1)  # rejects compressors without an error bound
         jointly = self.architecture.global_mean and synchronous and not compressor.single_phase
         if compressor != (independent := compressor.without_collectives) and not jointly:
@@ -239,17 +240,17 @@ class Variant:
             )
 
         for optimizer in (self.optimizers.inner, self.optimizers.outer):
-            if getattr(optimizer, "whole_model", False) and len(self.plan(problem).buckets) > 1:
+            if OptimizerTraits(optimizer).whole_model and len(self.plan(problem).buckets) > 1:
                 raise ConfigurationError(
                     f"{optimizer} requires the whole model, but {self.schedule} splits it: use "
                     "whole"
                 )
-            if getattr(self.channel, "momentum", False) and getattr(optimizer, "momentum", 0):
+            if ChannelTraits(self.channel).momentum and OptimizerTraits(optimizer).momentum:
                 raise ConfigurationError(
                     f"{self.channel} and {optimizer} both apply momentum: use sgd:RATE as the "
                     f"optimizer, or ef+{self.channel.compressor} as the channel"
                 )
-            if getattr(optimizer, "whole_layers", False) and self._splits_a_layer(problem):
+            if OptimizerTraits(optimizer).whole_layers and self._splits_a_layer(problem):
                 raise ConfigurationError(
                     f"{optimizer} requires whole layers, but {self.schedule} splits them: use "
                     "whole, layerwise, fused or merged"
@@ -258,7 +259,7 @@ class Variant:
     def _check_adaptive_step(self) -> None:
         inner = self.optimizers.inner
         outer = self.optimizers.outer
-        if getattr(inner, "scales_mean", False):
+        if OptimizerTraits(inner).scales_mean:
             raise ConfigurationError(
                 f"{inner} compares the workers' messages, so it cannot take local steps: use it as "
                 "the outer optimizer, as in adam:0.001>adaptive:1"
@@ -266,7 +267,7 @@ class Variant:
 
         if not self.optimizers.scales_mean:
             return
-        is_full_allreduce = getattr(self.architecture, "quorum", "") == "all"
+        is_full_allreduce = ArchitectureTraits(self.architecture).quorum == "all"
         if not is_full_allreduce or self.channel.compressor.allreducible:
             raise ConfigurationError(
                 f"{outer} compares the messages of all workers, which {self.architecture} / "
@@ -283,7 +284,7 @@ class Variant:
                 f"{self.architecture} does not wait for transfers to complete: use bsp / "
                 "allreduce, ps, or a schedule without credit, such as merged"
             )
-        require_tags(getattr(self.architecture, "collective", ""))
+        require_tags(ArchitectureTraits(self.architecture).collective)
 
     def _splits_a_layer(self, problem: Any) -> bool:
         layout = problem.layout
@@ -305,12 +306,12 @@ def workers_may_leave(variant: Variant) -> bool:
 
 def _accumulates_updates(channel: Channel) -> bool:
     """Return whether `channel` keeps a residual of model updates rather than of gradients."""
-    return channel.has_residual and not getattr(channel, "on_gradients", False)
+    return channel.has_residual and not ChannelTraits(channel).on_gradients
 
 
 def has_local_adam(variant: Variant) -> bool:
     """Return whether error feedback on updates keeps Adam from running on the mean gradient."""
-    is_adam = getattr(variant.optimizers.inner, "name", "") in ("adam", "adamw")
+    is_adam = OptimizerTraits(variant.optimizers.inner).name in ("adam", "adamw")
     could_send_gradients = variant.sync.period == 1 and variant.architecture.sends_gradients
     return is_adam and could_send_gradients and _accumulates_updates(variant.channel)
 
@@ -318,7 +319,7 @@ def has_local_adam(variant: Variant) -> bool:
 def refuse_implied_local_adam(variant: Variant) -> None:
     """Raise ConfigurationError if `variant`, written with a single optimizer, has two meanings."""
     channel = variant.channel
-    has_momentum = getattr(channel, "momentum", False)  # `Variant.check` refuses any Adam there
+    has_momentum = ChannelTraits(channel).momentum  # `Variant.check` refuses any Adam there
     if has_momentum or not has_local_adam(variant):
         return
     adam = variant.optimizers.inner

@@ -20,6 +20,7 @@ from mpiddl.architecture.allreduce import AllReduce, group_size
 from mpiddl.architecture.dcd import DCD
 from mpiddl.architecture.ecd import ECD
 from mpiddl.architecture.neighbours import GraphArchitecture
+from mpiddl.architecture.parameter_server import ServerArchitecture
 from mpiddl.architecture.scatter import nested_compressors, reduce_mode, uses_scatter
 from mpiddl.arrays import ceil_div, is_builtin
 from mpiddl.compression import Channel, Compressor, MessageKey, Unbiased
@@ -33,6 +34,7 @@ from mpiddl.compression.wrappers import StagedWrapper
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import UNBOUNDED_ROUNDS
 from mpiddl.system.validation import ConvergenceWarning, warn_at_users_line
+from mpiddl.traits import ChannelTraits
 from mpiddl.variant import Variant
 
 SAMPLE_ENTRIES = 1 << 16  # enough to measure an error to about 1 %, in milliseconds
@@ -85,9 +87,9 @@ def _risks(variant: Variant, b: int, workers: int, rounds: int) -> list[str]:
     risks = []
 
     # A shard is compressed on its own.
-    if architecture.has_servers and (down := getattr(architecture, "down", "")):
+    if isinstance(architecture, ServerArchitecture):
         b = ceil_div(b, architecture.servers or senders)
-        risks.append(_delay_risk(parse_channel(down), b, "down=diff+int8"))
+        risks.append(_delay_risk(parse_channel(architecture.down), b, "down=diff+int8"))
     elif isinstance(architecture, AllReduce) and isinstance(channel.compressor, QSGD):
         form = reduce_mode(architecture.reduce, architecture.collective)
         if uses_scatter(form, channel.compressor, (), b, np.float32, senders):
@@ -173,7 +175,7 @@ def _single_norm_risk(channel: Channel, b: int, workers: int) -> str:
         return ""
 
     omega = compressor.error_bound(b).omega
-    remedy = _finer(compressor, b, max_error=inf if getattr(channel, "scaled", True) else 1)
+    remedy = _finer(compressor, b, max_error=inf if ChannelTraits(channel).scaled else 1)
     if omega / workers <= MAX_NOISE:
         return _delay_risk(channel, b, remedy)
     return (
@@ -205,7 +207,7 @@ def _delay_risk(channel: Channel, b: int, remedy: str) -> str:
     has_memory = channel.has_residual or channel.has_reference
     if not has_memory or isinstance(channel, Diana | ErrorCompensation):  # these do not scale
         return ""
-    if not getattr(channel, "scaled", True):
+    if not ChannelTraits(channel).scaled:
         return _unscaled_risk(channel, b, remedy)
 
     bound = channel.compressor.error_bound(b)

@@ -20,6 +20,7 @@ from mpiddl.compression import Compressor, Shapes, is_uncompressed
 from mpiddl.compression.channels import parse_channel
 from mpiddl.layout import BucketPlan
 from mpiddl.system.validation import warn_at_users_line
+from mpiddl.traits import ArchitectureTraits
 from mpiddl.variant import Variant
 
 MAX_INFLATION = 2  # the bytes of all shards, over those of whole buckets
@@ -35,12 +36,12 @@ def warn_of_short_shards(variant: Variant, plan: BucketPlan, model: Any) -> None
 
     message = ""
     if architecture.has_servers:
-        channels = variant.channel, parse_channel(getattr(architecture, "down", "identity"))
+        channels = variant.channel, parse_channel(ArchitectureTraits(architecture).down)
         for channel in channels:
             if not (message or is_uncompressed(channel)):
                 servers = architecture.servers or senders
                 message = _on_servers(channel.compressor, buckets, model.dtype, servers)
-    elif getattr(architecture, "reduce", "") == "scatter":
+    elif ArchitectureTraits(architecture).reduce == "scatter":
         message = _in_scatter(variant.channel.compressor, buckets, model.dtype, senders)
 
     if message:

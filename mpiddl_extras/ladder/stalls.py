@@ -6,6 +6,7 @@ from mpiddl.architecture.scatter import nested_compressors
 from mpiddl.compression import Compressor
 from mpiddl.compression.base import declares
 from mpiddl.compression.error_feedback import GradientErrorFeedback
+from mpiddl.traits import OptimizerTraits
 from mpiddl.variant import Variant
 
 STALLING_NAME = re.compile(  # of a user's compressor that does not set `stalls_under_adam`
@@ -24,7 +25,7 @@ def stall_warning(variant: Variant, is_adam: bool) -> str:
     can_stall = any(map(_stalls_under_adam, parts))
     if is_adam and can_stall and isinstance(variant.channel, GradientErrorFeedback):
         cause = f"{variant.channel} on gradients under Adam"
-    elif getattr(variant.optimizers.outer, "beta", 0) >= 0.9 and variant.sync.period <= 8:
+    elif OptimizerTraits(variant.optimizers.outer).beta >= 0.9 and variant.sync.period <= 8:
         cause = "an outer momentum of 0.9 with such a short period"
     else:
         return ""

@@ -23,6 +23,7 @@ from mpiddl.optim.sgd import SGD
 from mpiddl.runtime.param_writes import is_plain_average
 from mpiddl.synchronization.post_local import PostLocal
 from mpiddl.system.signatures import signature
+from mpiddl.traits import ArchitectureTraits, ChannelTraits
 from mpiddl.variant import DEFAULTS, Variant, parse_channel
 from mpiddl.variant.spelling import normalized_parts
 from mpiddl_extras.pytorch.ownership import states_like
@@ -160,7 +161,7 @@ class Algorithm:
         if self.averages_gradients:
             channel = _with_feedback_on_gradients(channel)
             self.variant = replace(parsed, channel=channel, optimizers=Optimizers(None, CopyMean()))
-            if getattr(channel, "on_gradients", False) or not channel.has_residual:
+            if ChannelTraits(channel).on_gradients or not channel.has_residual:
                 self.variant_to_check = self.variant
         self.text = f"{sync} / {parsed.architecture} / {channel} / {parsed.schedule}"
 
@@ -200,7 +201,7 @@ class Algorithm:
         """
         variant = self.variant
         outer = variant.optimizers.outer
-        if getattr(variant.channel, "momentum", 0):
+        if ChannelTraits(variant.channel).momentum:
             return str(variant.channel)
         if isinstance(outer, Momentum) and outer.beta and variant.sync.period == 1:
             return f"the outer optimizer {outer}"
@@ -222,7 +223,7 @@ def _parse(text: str) -> Variant:
 
 def _refuse_gradient_corrections(variant: Variant) -> None:
     architecture = variant.architecture
-    if getattr(architecture, "name", "") in ("tracking", "dc_asgd"):
+    if ArchitectureTraits(architecture).name in ("tracking", "dc_asgd"):
         raise ConfigurationError(
             f"{architecture} corrects raw gradients, but here the PyTorch optimizer's updates "
             f"are sent: use gossip, d2 or ps, or pass it to {OTHER_WAYS}"

@@ -12,6 +12,7 @@ from math import inf, isclose
 import torch
 from torch import Tensor
 
+from mpiddl.traits import ChannelTraits
 from mpiddl_extras.pytorch.algorithm import Algorithm
 from mpiddl_extras.pytorch.recipe import EXCHANGE_UPDATES, ParameterGroup, initial_rate
 
@@ -113,7 +114,7 @@ class ScriptCheck:
     def _accumulates(self) -> bool:
         """Return whether a message holds much of earlier gradients."""
         channel = self._algorithm.variant.channel
-        momentum = getattr(channel, "momentum", 0)
+        momentum = ChannelTraits(channel).momentum
         if not channel.has_residual or momentum:
             return channel.has_residual
         entries = sum(parameter.numel() for parameter in self._parameters)

@@ -26,6 +26,7 @@ from mpiddl.compression import Channel, is_uncompressed
 from mpiddl.compression.base import keeps_zeros
 from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.core import Core
+from mpiddl.traits import ArchitectureTraits
 from mpiddl.variant import parse_channel
 from mpiddl_extras.pytorch import residuals
 from mpiddl_extras.pytorch.algorithm import Algorithm
@@ -116,7 +117,7 @@ class UnchangedEntries:
         self.core = core
         self.algorithm = algorithm
         variant = algorithm.variant_to_check
-        replies = parse_channel(getattr(variant.architecture, "down", "") or "identity")
+        replies = parse_channel(ArchitectureTraits(variant.architecture).down)
         self._are_safe = _keeps_entries(variant.channel, not variant.architecture.sends_gradients)
         self._are_safe &= _keeps_entries(replies, carries_models=True)
         self._has_warned = False

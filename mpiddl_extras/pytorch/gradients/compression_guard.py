@@ -28,6 +28,7 @@ from mpiddl.compression.error_feedback import GradientErrorFeedback
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
 from mpiddl.replica import BucketState
+from mpiddl.traits import ArchitectureTraits, ChannelTraits
 from mpiddl_extras.pytorch import residuals
 from mpiddl_extras.pytorch.bypass import Bypass
 from mpiddl_extras.pytorch.gradients.last_mean import LastMean
@@ -71,11 +72,11 @@ class CompressionGuard:
         self._warns = warns
         self._channel = core.variant.channel
         self._has_memory = not isinstance(self._channel, MemorylessChannel)
-        allows_accumulation = getattr(self._channel, "on_gradients", False)
+        allows_accumulation = ChannelTraits(self._channel).on_gradients
         self._is_corruptible = self._has_memory and not allows_accumulation
         # A 16-bit sum of finite gradients is finite, and leaves nothing undelivered but its
         # rounding error. Rounding a mean again does no harm.
-        self._is_half_sum = getattr(core.variant.architecture, "reduce", "") == "sum"
+        self._is_half_sum = ArchitectureTraits(core.variant.architecture).reduce == "sum"
         self._spikes = SpikeDetector(protects_memory=self._has_memory)
 
         self._compressed: list[BucketState] = []  # the buckets that were sent as they are

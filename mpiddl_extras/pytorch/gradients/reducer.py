@@ -26,6 +26,7 @@ from mpiddl.compression.after import without_delay
 from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
+from mpiddl.traits import ArchitectureTraits, CompressorTraits
 from mpiddl_extras.pytorch.bypass import Bypass
 from mpiddl_extras.pytorch.flat import FlatParameters, can_alias
 from mpiddl_extras.pytorch.gradients.compression_guard import CompressionGuard, Votes
@@ -77,7 +78,7 @@ class Reducer:
         self._own_gradients: dict[int, Tensor | None] = {}  # of this pass, under compression
 
         channel = core.variant.channel
-        auto = getattr(core.variant.architecture, "collective", "") == "auto"
+        auto = ArchitectureTraits(core.variant.architecture).collective == "auto"
         self.allreduce = parse_allreduce("auto" if auto else "recursive_doubling")
         self.guard: CompressionGuard | None = None
         averages_gradients = core.variant.optimizers.inner is None
@@ -87,7 +88,7 @@ class Reducer:
         needs_scale = isinstance(channel, MemorylessChannel) and "fp16" in str(channel)
         self.unscales = self.guard is not None and not needs_scale
         # The ranks may start PowerSGD's all-reduces in different orders, which `auto` allows.
-        is_powersgd = getattr(without_delay(channel.compressor), "name", "") == "powersgd"
+        is_powersgd = CompressorTraits(without_delay(channel.compressor)).name == "powersgd"
         self.decodes_early = is_powersgd and auto and not core.buckets.credit
         # The guard checks gradients. Sums and matrix products propagate an overflow by themselves.
         self._checks_finite = compresses and not (self.guard or is_powersgd)

@@ -17,6 +17,7 @@ from mpiddl.architecture.allreduce import AllReduceExchange
 from mpiddl.arrays import Array, namespace, on_host
 from mpiddl.layout import Layout
 from mpiddl.replica import BucketStates
+from mpiddl.traits import OptimizerTraits
 
 READING_INTERVAL = 4  # rounds
 MIN_READINGS = 6  # a sparse message needs some rounds to get to every entry
@@ -32,7 +33,7 @@ class DeliveryWatch:
         self.decay = decay
         self.variant = variant
         # A fixed outer step above 1 makes up for part of what is dropped.
-        outer_rate = getattr(buckets.all[0].optimizers.outer, "rate", None)
+        outer_rate = OptimizerTraits(buckets.all[0].optimizers.outer).rate
         self.gain = max(outer_rate, 1) if isinstance(outer_rate, int | float) else 1
         self.is_active = decay < 1
         self.readings = 0

@@ -35,6 +35,7 @@ from mpiddl.core import Core
 from mpiddl.errors import Diverged
 from mpiddl.runtime.coordinator import WRITE, Coordinator, unshared_load
 from mpiddl.runtime.replicas import checksum
+from mpiddl.traits import ArchitectureTraits, ChannelTraits
 from mpiddl_extras.ladder import ring_factor
 from mpiddl_extras.pytorch import residuals
 from mpiddl_extras.pytorch.algorithm import Algorithm
@@ -138,7 +139,7 @@ class Rounds:
         self._unchanged = UnchangedEntries(flat, self.core, algorithm)
         group = group_size(algorithm.variant.architecture)
         self._skew = SkewWatch(self.core.buckets, self.core.sync, self.core.comm, group)
-        decay = getattr(algorithm.variant.channel, "decay", 1.0)
+        decay = ChannelTraits(algorithm.variant.channel).decay
         self._delivery = DeliveryWatch(self.core.buckets, flat.layout, decay, algorithm.text)
         coordinator.tasks_by_action[WRITE] = self._restart_after_writes
 
@@ -227,7 +228,7 @@ class Rounds:
 
     def _begin_round(self, rate: float | None) -> Task[None]:
         replica = self.core.replica
-        name = getattr(self.core.variant.architecture, "name", "")
+        name = ArchitectureTraits(self.core.variant.architecture).name
         self.flat.undo_rounding(replica.x, replica.synced_x, name in ("easgd", "dynamic"))
 
         self._require_finite()

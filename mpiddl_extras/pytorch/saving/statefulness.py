@@ -17,6 +17,7 @@ from mpiddl.compression.direct import CompressorState, MemorylessChannel, open_c
 from mpiddl.compression.gtopk import GTopK
 from mpiddl.compression.identity import Identity
 from mpiddl.optim import OptimizerConfig
+from mpiddl.traits import CompressorTraits
 
 MIN_WIDTH = 32  # of the square layer on which a compressor is tried
 
@@ -45,7 +46,7 @@ def _compressor_has_state(compressor: Compressor) -> bool:
         return False
 
     try:
-        width = MIN_WIDTH + 4 * getattr(compressor, "rank", 0)  # a narrow layer is not factored
+        width = MIN_WIDTH + 4 * CompressorTraits(compressor).rank  # a narrow layer is not factored
         shape = width, width
         v = np.random.default_rng(0).normal(size=prod(shape))
         v[0] = 0  # its sign may be drawn at random

@@ -28,6 +28,7 @@ from mpiddl.compression.channels import parse_channel
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.runtime.replicas import checksum
+from mpiddl.traits import ArchitectureTraits, OptimizerTraits
 from mpiddl_extras.pytorch import residuals
 from mpiddl_extras.pytorch.algorithm import Algorithm
 from mpiddl_extras.pytorch.flat import FlatParameters, tensor_checksum
@@ -316,7 +317,7 @@ class TrainingState:
         common_model = variant.architecture.sends_gradients and not local_step
         same_rank = saved.get("rank") == self.core.comm.rank
         is_own = "rank" not in saved or (same_rank and not self.workers_hold_state)
-        down = getattr(variant.architecture, "down", "identity")
+        down = ArchitectureTraits(variant.architecture).down
         was_open = saved.get("weights") != CLOSED  # closing delivers the updates and the model
         compressor_state = self._compressor_state(saved)
 
@@ -372,7 +373,7 @@ class TrainingState:
             return False
 
         outer = variant.optimizers.outer
-        has_schedule = callable(getattr(outer, "rate", None))
+        has_schedule = callable(OptimizerTraits(outer).rate)
         knows_round = self.can_infer_round and self.pending_load is not None
         return (has_schedule and not knows_round) or optimizer_has_state(outer)
 

@@ -17,6 +17,7 @@ from mpiddl.layout import Layout
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event
 from mpiddl.problems.quadratic import Quadratic
 from mpiddl.train import simulate
+from mpiddl.traits import CompressorTraits
 from mpiddl.variant import Variant
 from mpiddl_extras.rules.runs.derived.parts import NoRuleError
 from mpiddl_extras.rules.runs.derived.writing import SHAPES
@@ -75,7 +76,8 @@ def rounds_to_compare(variant: Variant, workers: int) -> int:
         if hasattr(compressor, "stage_starts"):
             rounds += compressor.stage_starts[-1]
         else:
-            rounds += 2 * (getattr(compressor, "every", 0) + getattr(compressor, "messages", 0))
+            traits = CompressorTraits(compressor)
+            rounds += 2 * (traits.every + traits.messages)
     return rounds
 
 

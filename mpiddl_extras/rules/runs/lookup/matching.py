@@ -11,6 +11,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.job import Run
 from mpiddl.optim.rates import Decay, Rate
 from mpiddl.problems import problem
+from mpiddl.traits import ChannelTraits, CompressorTraits
 from mpiddl.variant import Variant
 from mpiddl_extras.rules.runs.derived.simulation import SIZE
 from mpiddl_extras.rules.runtime.names import ShippedRule, options_of
@@ -130,7 +131,7 @@ def described_algorithm(variant: Variant, workers: int) -> Algorithm:
         run.check(run.ranks)
     covered = set(STATELESS)
     compressor = variant.channel.compressor
-    if getattr(variant.channel, "name", "") in FULL_FEEDBACK and _always_contracts(compressor):
+    if ChannelTraits(variant.channel).name in FULL_FEEDBACK and _always_contracts(compressor):
         covered.add(str(compressor))
     if missing := [part for part in missing_parts(run) if part not in covered]:
         raise NoTheorem(f"none of the catalogue is known to cover {missing[0]}")
@@ -152,7 +153,7 @@ def _always_contracts(compressor: Compressor) -> bool:
     """
     if any(one.allreducible for one in nested_compressors(compressor)):  # it may act on the mean
         return False
-    choices = compressor, *getattr(compressor, "delegates", ())
+    choices = compressor, *CompressorTraits(compressor).delegates
     try:
         return all(one.error_bound(SIZE).contraction_scale == 1 for one in choices)
     except ConfigurationError, NotImplementedError:  # it declares no bound
