@@ -52,8 +52,8 @@ class Meaning(NamedTuple):
         return self
 
 
-def parse_variant(text: str, *, warns: bool = False) -> Variant:
-    """Return the variant of a `Run` or a `Trainer`. `warns` has no effect."""
+def parse_variant(text: str) -> Variant:
+    """Return the variant of a `Run` or a `Trainer`."""
     if not isinstance(text, str):
         remedy = 'pass a string such as "local:4 / allreduce / sgd:0.1"'
         if callable(text):
