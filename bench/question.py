@@ -14,7 +14,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bench.output.files import write
+from bench.output.files import write_records
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -63,7 +63,7 @@ class Question[Record]:
 
     text: str
     noun: str  # what one verdict is about
-    files: Results  # that every result folder has; the first is empty unless the question ran
+    files: Results  # a result folder has the first if the question ran
     read: Callable[[Path], list[Record]]
     answer: Callable[[Sequence[Record]], str]
     verdicts: Callable[[Sequence[Record]], list[tuple[str, str]]]  # each with its badge's label
@@ -122,7 +122,7 @@ class QuestionOutput[Record]:
     def write(self, folder: ResultWriter) -> None:
         """Write all records so far."""
         (name,) = self.question.files
-        write(folder.path / name, self.entries())
+        write_records(folder.path / name, self.entries())
 
     def entries(self) -> list[Mapping[str, Any]]:
         """Return the records as JSON objects."""

@@ -31,7 +31,7 @@ QUESTION = Question(
     text="Do runs meet the bounds that a program derives from each update rule?",
     noun="bound",
     files={"bounds.json": json_keys("rule verdict isolated")},
-    read=lambda folder: read_records(BoundRecord, folder / "bounds.json", optional=True),
+    read=lambda folder: read_records(BoundRecord, folder / "bounds.json"),
     answer=answer,
     verdicts=lambda bounds: [(bound.verdict, "proved bound") for bound in bounds],
     link=("bounds", "Runs beside their bounds"),

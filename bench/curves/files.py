@@ -58,10 +58,12 @@ class RowWriter:
         write(path / "curves.json", self.curves, indent=None)
         write(path / "plots.json", self.plots, indent=None)
         write(path / "table.json", self.rows)
+        # Readers expect rows once this names a problem.
+        write(path / "machine.json", {**self.folder.machine, "finished": False})
         write_text(path / NAME, unfinished_page(self.rows, path))
 
     def _describe(self, row: CheckedRow) -> None:
-        """Add the settings of the row's problem to machine.json."""
+        """Add the settings of the row's problem to those for machine.json."""
         table = row.table
         run = self.folder.machine["run"]
         problem = row.table.problem()
@@ -80,4 +82,3 @@ class RowWriter:
             "target": row.target and row.target.value,
             "target_meaning": row.target and row.target.description,
         }
-        write(self.folder.path / "machine.json", {**self.folder.machine, "finished": False})

@@ -17,7 +17,7 @@ from bench.curves.timing import mean_seconds
 from bench.harness.jobs import Outcome
 from bench.harness.targets import Target, TargetCost, crossing, value_at
 from bench.output.numbers import DIVERGED_ABOVE
-from bench.output.schema import RowRecord, with_synonyms
+from bench.output.schema import RowRecord
 from bench.output.uncertainty import COVERAGE
 from bench.predictions import convergence
 from bench.predictions.checks import Check, Status, summary, verdict
@@ -213,7 +213,7 @@ class CheckedRow:
             **measurements(self.outcome),
         )
         return {
-            **with_synonyms(asdict(measured)),
+            **asdict(measured),
             **summary(self.checks),
             "runs": len(study.gaps),
             "tuned_step_size": None if self.plan.spec.has_optimizer else study.tuned_step_size,

@@ -8,7 +8,7 @@ from bench.harness import recordings
 from bench.harness.jobs import Outcome
 from bench.harness.predict import cost_per_round
 from bench.harness.variants import VariantSpec
-from bench.output.schema import CurveRecord, with_synonyms
+from bench.output.schema import CurveRecord
 from bench.perfmodel.cluster import NamedNetwork
 from mpiddl.runtime.record import Curve
 
@@ -38,7 +38,7 @@ def curve_record(row: CheckedRow, curve: Curve, backend: str) -> dict[str, Any]:
         **columns,
         bytes_predicted=(cost.bytes * curve["clock"]).tolist() if cost else None,
     )
-    return with_synonyms(vars(record))  # asdict would copy every number
+    return vars(record)  # asdict would copy every number
 
 
 def replay_record(outcome: Outcome, network: NamedNetwork, seconds: float) -> dict[str, Any]:

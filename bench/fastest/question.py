@@ -56,7 +56,7 @@ QUESTION = Question(
     text="Which method is fastest?",
     noun="round time",
     files={"fastest.json": json_keys("method variant cluster speedups")},
-    read=lambda folder: read_records(SpeedupRecord, folder / "fastest.json", optional=True),
+    read=lambda folder: read_records(SpeedupRecord, folder / "fastest.json"),
     answer=answer,
     verdicts=_verdicts,
     link=("fastest", "Speed-ups in the simulator"),

@@ -14,7 +14,7 @@ import numpy as np
 
 from bench.harness.arithmetic import fingerprint
 from bench.output.migrate import upgrade
-from bench.output.schema import Numbers, build, with_synonyms
+from bench.output.schema import Numbers, build
 from bench.perfmodel.cluster import NamedNetwork
 from mpiddl import stragglers
 from mpiddl.comm.fabric import HostNetwork, Network
@@ -90,7 +90,7 @@ def to_json(
     time per gradient, and `rounding_ids` are those of the other ranks.
     """
     instance = run.problem
-    recording = {
+    return {
         "format": FORMAT,
         "variant": str(run.variant),
         "problem": instance.name,
@@ -106,7 +106,6 @@ def to_json(
         "curve": curve.as_dict(),
         "event_log": dict(zip(EVENT_FIELDS, np.asarray(event_log).T.tolist(), strict=True)),
     }
-    return with_synonyms(recording)
 
 
 def load_all(folder: Path, only: str | None = None) -> list[Recording]:

@@ -45,7 +45,7 @@ QUESTION = Question(
     text="Do gradient noise and the drift between workers scale as predicted?",
     noun="law",
     files={"laws.json": json_keys("law verdict predicted")},
-    read=lambda folder: read_records(LawRecord, folder / "laws.json", optional=True),
+    read=lambda folder: read_records(LawRecord, folder / "laws.json"),
     answer=answer,
     verdicts=lambda laws: [(law.verdict, "law") for law in laws],
     link=("laws-", "Laws under MPI"),

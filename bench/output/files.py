@@ -3,7 +3,7 @@
 import errno
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from math import isfinite
 from pathlib import Path
@@ -37,6 +37,14 @@ def write(path: Path, value: Any, *, indent: int | None = 1) -> None:
     except TypeError, ValueError:  # converting first is slow, and most large files need none
         text = json.dumps(_for_json(value), indent=indent, allow_nan=False)
     write_text(path, text + "\n")
+
+
+def write_records(path: Path, records: Sequence[Any], *, indent: int | None = 1) -> None:
+    """Write a list of `records` to `path`; if there are none, leave no file."""
+    if records:
+        write(path, records, indent=indent)
+    else:
+        path.unlink(missing_ok=True)
 
 
 def write_text(path: Path, text: str) -> None:

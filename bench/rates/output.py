@@ -3,13 +3,14 @@
 from collections.abc import Sequence
 
 from bench.harness.families import WHERE_THEOREMS_ARE
-from bench.output.files import write
+from bench.output.files import write_records
 from bench.output.printer import Column
 from bench.output.schema import EXPONENTIAL, NONCONVEX, ExponentRecord, by_method
 from bench.question import QuestionOutput
 from bench.rates import table
 from bench.report.folder import ResultWriter
 
+ONLY_NONCONVEX = ("bound_ratio", "tuned_bound_ratio")  # fields of an `ExponentRecord`
 RATE_NAME_WIDTH = 20
 RATE_COLUMNS = (
     Column("", "x", 8),
@@ -37,9 +38,13 @@ class Output(QuestionOutput[ExponentRecord]):
         """Write the exponents of nonconvex losses, and in a second file the others."""
         entries = self.entries()
         nonconvex = [entry for entry in entries if entry["losses"] == NONCONVEX]
-        convex = [entry for entry in entries if entry["losses"] != NONCONVEX]
-        write(folder.path / "rates.json", nonconvex)
-        write(folder.path / "convex_rates.json", convex)
+        convex = [
+            {key: value for key, value in entry.items() if key not in ONLY_NONCONVEX}
+            for entry in entries
+            if entry["losses"] != NONCONVEX
+        ]
+        write_records(folder.path / "rates.json", nonconvex)
+        write_records(folder.path / "convex_rates.json", convex)
 
     def _print_row(self, row: Sequence[ExponentRecord]) -> None:
         """Print one method's rates; with all exponents of a cell if `verbose`, or if it fails."""

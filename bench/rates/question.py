@@ -45,7 +45,7 @@ def answer(exponents: Sequence[ExponentRecord]) -> str:
 
 
 def _read(folder: Path) -> list[ExponentRecord]:
-    lists = (read_records(ExponentRecord, folder / name, optional=True) for name in FILES)
+    lists = (read_records(ExponentRecord, folder / name) for name in FILES)
     return [*chain.from_iterable(lists)]
 
 

@@ -6,8 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness.timelines.bars import Timeline
-from bench.output.files import remove_pictures, write, write_text
-from bench.output.schema import with_synonyms
+from bench.output.files import remove_pictures, write, write_records, write_text
 from bench.perfmodel.cluster import NamedNetwork
 from bench.report import NAME
 from bench.report.markup import unfinished_page
@@ -15,9 +14,10 @@ from mpiddl.system.symlinks import remove_link
 
 
 class ResultWriter:
-    """Begins and finishes a folder. It has the files `lists`, even if their question is not asked.
+    """Begins and finishes a folder.
 
-    An earlier run's results in the folder are replaced when the first row or table is written.
+    An earlier run's results are removed when the first row or table is written. Of the questions'
+    files, these are the `replaced` ones.
     """
 
     def __init__(
@@ -25,7 +25,7 @@ class ResultWriter:
         path: Path,
         machine: Mapping[str, Any],
         network: NamedNetwork,
-        lists: Iterable[str],
+        replaced: Iterable[str],
         **run: Any,
     ) -> None:
         self.path = path
@@ -33,7 +33,7 @@ class ResultWriter:
         run |= {"problems": {}, "gradient_seconds": {}}
         run["network"] = {"name": network.name, **asdict(network.network)}
         self.machine: dict[str, Any] = {**machine, "run": run}
-        self._lists = [*lists, "verdicts.json"]
+        self._replaced = [*replaced, "verdicts.json", "timelines.json"]
         self._has_started = False
 
     def start(self) -> None:
@@ -44,12 +44,10 @@ class ResultWriter:
 
         path = self.path
         remove_link(path / "replays").mkdir(exist_ok=True)
-        for old in (*path.glob("replays/*.json"), path / "timelines.json"):
+        for old in (*path.glob("replays/*.json"), *(path / name for name in self._replaced)):
             old.unlink(missing_ok=True)
         remove_link(path / "cells.json")
         remove_pictures(path)
-        for name in self._lists:
-            write(path / name, [])
         write(path / "machine.json", {**self.machine, "finished": False})
         write_text(path / NAME, unfinished_page([], path))
 
@@ -57,7 +55,6 @@ class ResultWriter:
         self, verdicts: Sequence[Mapping[str, Any]], timelines: Sequence[Timeline], **machine: Any
     ) -> None:
         """Write the claims and the timelines, and mark the run as finished."""
-        write(self.path / "verdicts.json", verdicts)
-        records = [with_synonyms(asdict(timeline)) for timeline in timelines]
-        write(self.path / "timelines.json", records)
+        write_records(self.path / "verdicts.json", verdicts)
+        write_records(self.path / "timelines.json", [asdict(timeline) for timeline in timelines])
         write(self.path / "machine.json", {**self.machine, **machine, "finished": True})

@@ -52,17 +52,19 @@ class ResultFolder:
 def read_common(folder: Path) -> ResultFolder:
     """Read the results in `folder`, without the `records` of the questions."""
     replays = sorted((folder / "replays").glob("*.json"))
+    machine = build(MachineRecord, _load(folder / "machine.json"), str(folder / "machine.json"))
+    has_rows = bool(machine.run.problems)
     return ResultFolder(
-        machine=build(MachineRecord, _load(folder / "machine.json"), str(folder / "machine.json")),
-        rows=read_records(RowRecord, folder / "table.json"),
-        curves=read_records(CurveRecord, folder / "curves.json"),
+        machine=machine,
+        rows=read_records(RowRecord, folder / "table.json", required=has_rows),
+        curves=read_records(CurveRecord, folder / "curves.json", required=has_rows),
         verdicts=read_records(VerdictRecord, folder / "verdicts.json"),
         replays=[
             build(ReplayRecord, upgrade("replay", _load(path)), str(path)) for path in replays
         ],
-        cells=read_records(CellRecord, folder / "cells.json", optional=True),
-        timelines=read_records(Timeline, folder / "timelines.json", optional=True),
-        plots=read_records(PlotRecord, folder / "plots.json", optional=True),
+        cells=read_records(CellRecord, folder / "cells.json"),
+        timelines=read_records(Timeline, folder / "timelines.json"),
+        plots=read_records(PlotRecord, folder / "plots.json"),
     )
 
 
@@ -78,9 +80,9 @@ def _load(path: Path) -> Any:
         raise ConfigurationError(f"{path} is not valid JSON ({error}): run bench again") from None
 
 
-def read_records[T](kind: type[T], path: Path, optional: bool = False) -> list[T]:
-    """Read a file that holds a list of records; an `optional` one may be missing."""
-    entries = [] if optional and not path.exists() else upgrade(path.stem, _load(path))
+def read_records[T](kind: type[T], path: Path, required: bool = False) -> list[T]:
+    """Read a file that holds a list of records. A missing one has none, unless it is `required`."""
+    entries = upgrade(path.stem, _load(path)) if required or path.exists() else []
     if not isinstance(entries, list):
         raise ConfigurationError(f"{path} is not a JSON list: run bench again")
     return [build(kind, entry, f"{path}, entry {at}") for at, entry in enumerate(entries)]

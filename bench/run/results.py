@@ -53,9 +53,9 @@ class RunOutput:
         folder = None
         if options.out:
             kept = kept_questions(options.out, options.run_parts)
-            emptied = [one for name, one in all_questions().items() if name not in kept]
-            lists = [name for question in emptied for name in question.files]
-            folder = ResultWriter(options.out, machine, network, lists, **run)
+            others = [one for name, one in all_questions().items() if name not in kept]
+            replaced = [name for question in others for name in question.files]
+            folder = ResultWriter(options.out, machine, network, replaced, **run)
         self.destination = Destination(options, network, self.printer, self.progress, folder)
         self._outputs: dict[str, QuestionOutput[Any]] = {}  # of the questions so far
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from bench.output.files import write
+from bench.output.files import write_records
 from bench.question import QuestionOutput
 from bench.report.folder import ResultWriter
 from bench.schedules.table import ScheduleRecord, print_schedules
@@ -19,4 +19,4 @@ class Output(QuestionOutput[ScheduleRecord]):
 
     def write(self, folder: ResultWriter) -> None:
         """Write the records on one line, since their timelines are long."""
-        write(folder.path / "schedules.json", self.entries(), indent=None)
+        write_records(folder.path / "schedules.json", self.entries(), indent=None)

@@ -47,7 +47,7 @@ QUESTION = Question(
     text="Does overlap hide communication?",
     noun="step time",
     files={"schedules.json": json_keys("model method predicted intensity")},
-    read=lambda folder: read_records(ScheduleRecord, folder / "schedules.json", optional=True),
+    read=lambda folder: read_records(ScheduleRecord, folder / "schedules.json"),
     answer=answer,
     verdicts=_verdicts,
     link=("seven-methods", "Timelines from the simulator"),

@@ -123,7 +123,7 @@ def test_curve_bytes_match_the_prediction(folder):
     assert {curve["n"] + curve["servers"] for curve in curves} == {4}
     for curve in curves:
         assert curve["bytes"][-1] == curve["bytes_predicted"][-1]
-    real = [curve for curve in curves if curve["world"] == "mpi"]
+    real = [curve for curve in curves if curve["backend"] == "mpi"]
     assert len(real) == sweep(quick=1, full=2) * 3  # problems, variants
     for curve in real:
         twins = [other for other in curves if other["variant"] == curve["variant"]]
@@ -151,9 +151,9 @@ def test_only_ranks_that_check_rows_need_much_memory(folder):
 def test_a_seed_gives_the_same_curves_except_for_wall_time(folder, tmp_path):
     first, second = load(folder, "curves"), load(write_small(tmp_path), "curves")
     for curves in (first, second):
-        curves[:] = [c for c in curves if c["world"] == "simulator" or c["name"] != "asp"]
+        curves[:] = [c for c in curves if c["backend"] == "simulator" or c["name"] != "asp"]
         for curve in curves:
-            if curve["world"] == "mpi":
+            if curve["backend"] == "mpi":
                 curve.pop("seconds")
     assert first == second
 

@@ -156,6 +156,8 @@ def show(console: Console, summary: SweepRecord) -> None:
 def save(folder: Path, summary: SweepRecord) -> list[str]:
     """Write the summary, and return the names of the files."""
     contents = asdict(summary)
+    for key in "run", "stages", "peak_mb":  # only a run of the questions has these
+        del contents["machine"][key]
     write(folder / "sweep.json", contents)
 
     rows = contents["rows"]

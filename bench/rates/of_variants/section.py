@@ -95,4 +95,4 @@ def _variant(record: VariantRates) -> Markup:
 
 def read_variant_rates(folder: Path) -> list[VariantRates]:
     """Read the rates of users' variants, which a folder may hold with or without other results."""
-    return read_records(VariantRates, folder / VARIANT_RATES_FILE, optional=True)
+    return read_records(VariantRates, folder / VARIANT_RATES_FILE)

@@ -129,7 +129,7 @@ def test_own_data_gets_every_check_and_can_be_replayed(tmp_path):
     assert 0 < local["bound_ratio"] < 1
     assert asp["predicted_gap_over_bsp"] == pytest.approx(asp["gap_over_bsp"], rel=0.15)
     assert {(row["evidence"], row["step_size"]) for row in rows} == {("theory", asp["step_size"])}
-    assert asp["virtual_seconds"] < ssp["virtual_seconds"]
+    assert asp["simulated_seconds"] < ssp["simulated_seconds"]
     assert data.name in job.out
     assert max(map(len, job.out.splitlines()[:-1])) <= 100
     page = (out / "report.html").read_text("utf-8")

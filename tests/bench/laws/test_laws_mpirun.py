@@ -85,7 +85,7 @@ def test_a_failing_law_sets_the_exit_code_and_too_few_ranks_give_a_notice(tmp_pa
     assert delay["low"] < delay["measured"] < delay["high"] < 0.85
     assert "left out: linear speed-up (needs 4 ranks)" in job.out
     assert "exponent is off" in job.out
-    assert json.loads((tmp_path / "bounds.json").read_text()) == []  # they need --only bounds
+    assert not (tmp_path / "bounds.json").exists()  # they need --only bounds
     assert "No. A check fails for 1 of 3 laws: delay" in job.out
     page = (tmp_path / "report.html").read_text("utf-8")
     assert page.index("against steps") < page.index("exponent is off") < page.index("stall test")

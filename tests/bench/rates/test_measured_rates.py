@@ -456,10 +456,11 @@ def test_rates_json_stays_nonconvex_with_its_keys_and_names(tmp_path):
 
     keys = RELEASED_KEYS | {"cell_bound_ratio", "bound_curve", "losses"}
     assert {key for entry in entries for key in entry} == keys
-    assert {key for entry in convex for key in entry} == keys
+    only_nonconvex = {"bound_ratio", "tuned_bound_ratio"}
+    assert {key for entry in convex for key in entry} == keys - only_nonconvex
     assert all(entry["bound_ratio"] == entry["cell_bound_ratio"] > 0 for entry in entries)
     assert all(0 < entry["tuned_bound_ratio"] < entry["bound_ratio"] for entry in entries)
-    assert all(entry["bound_ratio"] is None and entry["cell_bound_ratio"] for entry in convex)
+    assert all(entry["cell_bound_ratio"] for entry in convex)
 
 
 @pytest.mark.slow

@@ -283,7 +283,7 @@ def test_the_loss_is_shown_if_the_minimum_is_unknown(folder):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("name", ["machine.json", "table.json", "curves.json", "verdicts.json"])
+@pytest.mark.parametrize("name", ["machine.json", "table.json", "curves.json"])
 @pytest.mark.parametrize("content", [None, "{", '"text"', "[3]", '[{"problem": 3}]'])
 def test_a_missing_or_broken_file_is_named(folder, name, content):
     (folder / name).unlink()

@@ -1,6 +1,5 @@
 """`--only` runs one table of the default run, and rows are logged as they finish."""
 
-import json
 import subprocess
 import sys
 from io import StringIO
@@ -62,7 +61,7 @@ def test_a_stage_between_rows_stays_out_of_a_log(is_logged):
 
 
 def filled(folder):
-    return [part for part, name in FILES.items() if json.loads((folder / name).read_text("utf-8"))]
+    return [part for part, name in FILES.items() if (folder / name).exists()]
 
 
 @pytest.mark.slow

@@ -1,6 +1,5 @@
 """What a run's rows do to its exit code, and what it leaves in a folder."""
 
-import json
 from dataclasses import replace
 
 import pytest
@@ -53,7 +52,7 @@ def test_an_earlier_runs_results_are_removed(tmp_path):
         (tmp_path / name).write_text("[{}]")
     output, _ = run_output("--out", tmp_path)
     output.finish([], [])
-    assert [json.loads((tmp_path / name).read_text()) for name in names] == [[], [], []]
+    assert [path.name for path in tmp_path.glob("*.json")] == ["machine.json"]
 
 
 @pytest.mark.slow
