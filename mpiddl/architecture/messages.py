@@ -74,7 +74,7 @@ class MessageAverage:
 
     If `is_adaptive`, the mean is multiplied by the step size of optim/adaptive.py.
     If `takes_samples`, `samples` holds the same few entries of each sparse message of the last
-    mean, from which skew.py measures how much the workers differ.
+    mean, from which a caller can measure how much the workers differ.
     """
 
     def __init__(self, workers: int, is_adaptive: bool) -> None:

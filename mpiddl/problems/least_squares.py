@@ -5,7 +5,7 @@
 `least_squares` generates synthetic rows, independent of the seed: a_kj = sqrt(s_j) z_kj and
 y_k = a_k.1 + z_k with normal z, so the spectrum of A'A/m is approximately s. See finite_sum.py for
 sampling and sharding. The theorem bsp-sc-sampling applies with batch = 1, Lmax =
-`sample_smoothness` and sigma*^2 = noise2(x*).
+max_k |a_k|^2 + lam and sigma*^2 = noise2(x*).
 
 `diabetes` predicts one-year diabetes progression from d = 10 features. Features and target are
 standardised (population variance), so no bias is needed. Two nearly collinear features give
@@ -96,11 +96,6 @@ class LeastSquares(FiniteSum):
             nonsingular = spectrum[0] > 1e-12 * spectrum[-1]
             least = min(least, weight * float(spectrum[0]) if nonsingular else 0.0)
         return least + ridge
-
-    @property
-    def sample_smoothness(self) -> float:
-        """Lmax = max_k |a_k|^2 + lam, the smoothness of every single row's penalised loss."""
-        return float(np.max(np.sum(self._rows64[:, :-1] ** 2, axis=1))) + self._penalty.L
 
     @cached_property
     def optimum(self) -> Array | None:

@@ -19,7 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from importlib import import_module
-from itertools import chain, compress, islice, pairwise, product, zip_longest
+from itertools import chain, compress, islice, pairwise, zip_longest
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -34,7 +34,6 @@ from mpiddl.system.inputs.errors import (
     quoted,
     quoted_list,
 )
-from mpiddl.system.inputs.fields import field_key
 from mpiddl.system.inputs.numeric_names import signs_of_names
 
 type Array = Any
@@ -339,7 +338,7 @@ class Table:
         return file_error(self.path, self.lines[row], f"{self.describe(column)} {cause}", remedy)
 
 
-def _records(path: Path, lines: Sequence[TextLine], separator: str) -> Iterator[_Record]:
+def split_records(path: Path, lines: Sequence[TextLine], separator: str) -> Iterator[_Record]:
     """Yield the rows that are not empty; a quoted cell may span lines."""
     texts: Iterable[str] = (line.text for line in lines)
     if separator == " ":
@@ -557,12 +556,12 @@ def parse_table(
     else:
         first = [line.text for line in lines[:SAMPLE_LINES]]
         separator = find_separator(first, numbers_only=not numeric_header, one_column=one_column)
-    sample = list(islice(_records(path, lines, separator), SAMPLE_LINES))
+    sample = list(islice(split_records(path, lines, separator), SAMPLE_LINES))
     if not sample:
         raise _no_rows(path)
     width = Counter(len(record.cells) for record in reversed(sample)).most_common(1)[0][0]
     skip = _title_rows(path, sample, width, names)
-    notices = _title_notices(sample[:skip])
+    notices = title_notices(sample[:skip])
     sample = sample[skip:]
 
     header: list[str] = []
@@ -591,54 +590,12 @@ def parse_table(
         remedy = "Use decimal points, or add column names, separated exactly as the cells are"
         raise file_error(path, sample[0].line, cause, remedy)
 
-    cells, starts = _cells(path, lines, separator, skip, width, max_rows, max_cells)
+    cells, starts = split_cells(path, lines, separator, skip, width, max_rows, max_cells)
     return Table(path, tuple(header), cells, starts, tuple(notices), header_line)
 
 
-def parse_named_table(
-    path: Path, text: str, keys: Collection[str], remedy: str, *, max_rows: int, max_cells: int
-) -> Table:
-    """Split the text of a file that must have a header; see `parse_table`.
-
-    The header is the line with the most names among `keys`, as `fields.field_key` writes them.
-    If there is none, the error ends with `remedy`.
-    """
-    lines, comments = split_lines(path, text, max_rows)
-
-    def count_known_names(candidate: tuple[TextLine, str]) -> int:
-        line, separator = candidate
-        return len({field_key(cell) for cell in line.text[:10_000].split(separator)} & {*keys})
-
-    for group, least in ((lines, 2), (comments, 2), (lines, 1)):  # savetxt comments its header out
-        best = max(product(group[:SAMPLE_LINES], SEPARATORS), key=count_known_names, default=None)
-        if best and count_known_names(best) >= least:
-            break
-    else:
-        line = lines[0].number if lines else None
-        raise file_error(path, line, "there is no header with the expected names", remedy)
-    (number, names), _ = best
-    names = names.lstrip("#%/ ")
-    rows = [line for line in lines if line.number > number and line.text.strip("-=|:+ \t")]
-    separator = find_separator([names, *(row.text for row in rows[:SAMPLE_LINES])])
-    header = next(_records(path, [TextLine(number, names)], separator)).cells
-    titles = [line for line in lines if line.number < number and "sep=" not in line.text[:5]]
-    notices = _title_notices(_records(path, titles, separator))
-    for comment in (line for line in comments if line.number > number):
-        if comment.text.count(separator) >= len(header) - 1:
-            if re.match(r"%\w|#\d|//?\w+/", comment.text):  # a name such as %conv1 or #1
-                rows.append(comment)
-            elif len(notices) < SAMPLE_LINES:
-                notices.append(f"line {comment.number} is skipped as a comment")
-    rows.sort()
-    sample = [record.cells for record in islice(_records(path, rows, separator), SAMPLE_LINES)]
-    if all(row[0] == str(i) and len(row) == len(header) + 1 for i, row in enumerate(sample, 1)):
-        if names.startswith('"'):  # R writes no cell above its row names
-            header = ["", *header]
-    cells, starts = _cells(path, rows, separator, 0, len(header), max_rows, max_cells)
-    return Table(path, tuple(header), cells, starts, tuple(notices), number)
-
-
-def _title_notices(titles: Iterable[_Record]) -> list[str]:
+def title_notices(titles: Iterable[_Record]) -> list[str]:
+    """Return a notice for each of the skipped `titles`."""
     return [f"line {line} ({quoted_list(row)}) is skipped as a title" for line, row in titles]
 
 
@@ -654,7 +611,7 @@ def empty_cells(path: Path, rows: int, width: int, max_cells: int) -> Array:
     return np.empty((rows, width), dtype=np.dtypes.StringDType())
 
 
-def _cells(
+def split_cells(
     path: Path,
     lines: Sequence[TextLine],
     separator: str,
@@ -666,7 +623,7 @@ def _cells(
     """Return the cells of the rows after the first `skip`, and the line on which each starts."""
     cells = empty_cells(path, len(lines) - skip, width, max_cells)
     starts: list[int] = []
-    for line, row in islice(_records(path, lines, separator), skip, None):
+    for line, row in islice(split_records(path, lines, separator), skip, None):
         if len(row) > width:
             remedy = f"Remove the surplus cells, or quote cells that contain {separator!r}"
             raise file_error(path, line, f"expected {width} cells, found {len(row)}", remedy)

@@ -31,6 +31,7 @@ from mpiddl.system.inputs.errors import check_size, escaped, file_error, quoted
 from mpiddl.system.inputs.fields import TIME_UNITS, field_key, match_fields, parse_json
 from mpiddl.system.inputs.loading import notify
 from mpiddl.system.validation import MAX_LAYERS
+from mpiddl_extras.planning.named_table import parse_named_table
 
 MAX_BYTES = 50_000_000
 MAX_CELLS = 50 * MAX_LAYERS
@@ -197,7 +198,7 @@ def _match_fields(
 
 def _table_rows(path: Path, text: str, notices: list[str]) -> list[_Row]:
     keys = {key for name, synonyms in LAYER_FIELDS.items() for key in (name, *synonyms)}
-    table = tables.parse_named_table(
+    table = parse_named_table(
         path, text, keys, FORMAT_HELP, max_rows=MAX_LAYERS, max_cells=MAX_CELLS
     )
     columns = _match_fields(path, table.header_line, table.header, LAYER_FIELDS)

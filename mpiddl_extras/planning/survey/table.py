@@ -16,6 +16,7 @@ from mpiddl.system.inputs.errors import file_error, quoted
 from mpiddl.system.inputs.fields import field_key, match_fields
 from mpiddl.system.inputs.loading import notify
 from mpiddl.system.validation import MAX_WORKERS
+from mpiddl_extras.planning.named_table import parse_named_table
 
 CALIBRATION = Path(__file__).parent / "calibration.csv"
 COLUMNS = ("model", "batch_size", "network", "method", "gpus", "samples_per_s")
@@ -69,9 +70,7 @@ def read(
     remedy = f"Use the columns {','.join(COLUMNS)} and optionally std"
     text = tables.read_text(path, MAX_BYTES)
     keys = {*map(field_key, FIELDS)}
-    table = tables.parse_named_table(
-        path, text, keys, remedy, max_rows=MAX_ROWS, max_cells=50 * MAX_ROWS
-    )
+    table = parse_named_table(path, text, keys, remedy, max_rows=MAX_ROWS, max_cells=50 * MAX_ROWS)
     columns = match_fields(path, table.header_line, table.header, FIELDS)
     if absent := [name for name in COLUMNS if name not in columns]:
         cause = f"this is not a table of results: it lacks {', '.join(absent)}"

@@ -3,6 +3,7 @@
 rounds          ends a round and sends its update; start here
 round_warnings  the warnings about rounds
 delivery        warns if error feedback with a decay drops most of a layer's updates
+skew            warns if the workers' sparse messages keep differing, as their data may
 
 Only what a step changes is an update. What the script itself writes into the weights is not:
 

@@ -25,7 +25,6 @@ import torch
 from torch import Tensor
 
 from mpiddl.architecture.allreduce import group_size
-from mpiddl.architecture.skew import SkewWatch
 from mpiddl.arrays import Array, all_finite
 from mpiddl.checkpoint.collective import run_on_all_ranks
 from mpiddl.comm.collectives import halving_doubling, recursive_doubling
@@ -33,7 +32,7 @@ from mpiddl.comm.collectives.chain import balanced_broadcast
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.errors import Diverged
-from mpiddl.runtime.coordinator import WRITE, Coordinator, unshared_load
+from mpiddl.runtime.coordinator import NO_WRITE, WRITE, Coordinator, unshared_load
 from mpiddl.runtime.replicas import checksum
 from mpiddl.traits import ArchitectureTraits, ChannelTraits
 from mpiddl_extras.ladder import ring_factor
@@ -45,10 +44,12 @@ from mpiddl_extras.pytorch.local_steps.loads import Loads
 from mpiddl_extras.pytorch.local_steps.round_warnings import RoundWarnings
 from mpiddl_extras.pytorch.local_steps.set_aside import SetAside
 from mpiddl_extras.pytorch.local_steps.shared_updates import UpdateCheck
+from mpiddl_extras.pytorch.local_steps.skew import SkewWatch
 from mpiddl_extras.pytorch.local_steps.writes import Writes
 from mpiddl_extras.pytorch.unchanged import UnchangedEntries
 
 TAG = 4  # on the uncounted communicator
+MAX_MISSED_WRITES = 8  # asynchronous workers may come to the same write some rounds apart
 
 
 class Summary(NamedTuple):
@@ -135,6 +136,7 @@ class Rounds:
         self.alarm = False  # once it is set on one worker, a round of all-reduce sets it on all
         self._last_rate: tuple[int, float | None] = 0, None  # the last round, and its rate
         self._pinned: dict[int, Array] = {}  # the layers that the current round must not move
+        self._missed_writes = 0  # the rounds for which another worker has waited with a write
 
         self._unchanged = UnchangedEntries(flat, self.core, algorithm)
         group = group_size(algorithm.variant.architecture)
@@ -271,12 +273,40 @@ class Rounds:
         has_written = bool(marks.written) and not self.algorithm.averages_exactly
         self.in_flight = True
         if not (has_written or marks.load_calls):
-            yield from self.coordinator.answer_writers()
+            yield from self._answer_writers()
             return
-        yield from self.coordinator.share_write(is_load=marks.has_new_weights)
+        yield from self._request_restart(is_load=marks.has_new_weights)
         marks.load_calls.clear()
         if has_written and marks.written:  # a restart would have cleared them
             self.warnings.report_lone_write()
+
+    def _request_restart(self, is_load: bool) -> Task[None]:
+        """Run the task of `WRITE` if all workers call this; if not, raise if it `is_load`."""
+        if self.core.variant.timing_dependent:  # the others must be able to go on meanwhile
+            yield from self.coordinator.run_task(WRITE, optional=not is_load)
+            self._missed_writes = 0
+        else:
+            absent = yield from self.coordinator.run_if_all_request(WRITE)
+            if absent and is_load:
+                raise unshared_load(self.comm.rank, absent[0])
+
+    def _answer_writers(self) -> Task[None]:
+        """Count a round without a write; after many, free the workers that wait for one."""
+        stops = self.coordinator.stops
+        writers = [
+            worker
+            for worker, stop in stops.items()
+            if stop.action == WRITE and stop.rounds < self.core.clock
+        ]
+        self._missed_writes = self._missed_writes + 1 if writers else 0
+        if self._missed_writes <= MAX_MISSED_WRITES:
+            return
+
+        for worker in writers:
+            if not stops[worker].optional:
+                raise unshared_load(worker, self.comm.rank)
+        yield from self.coordinator.run_task(NO_WRITE, optional=True)
+        self._missed_writes = 0
 
     def _restart_after_writes(self) -> Task[None]:
         """The task of all ranks once each worker has written, or at least called a load."""

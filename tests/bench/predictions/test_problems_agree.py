@@ -45,5 +45,6 @@ def test_least_squares_has_the_per_sample_constants_of_its_theorem():
         problem("least_squares", 2, **options),
         testbed.problem("least_squares", 2, **options).constants,
     )
-    assert ours.sample_smoothness == pytest.approx(values["Lmax"])
+    features = ours._rows64[:, :-1]
+    assert (features**2).sum(axis=1).max() == pytest.approx(values["Lmax"])
     assert ours.noise2(ours.optimum) == pytest.approx(values["ss"])

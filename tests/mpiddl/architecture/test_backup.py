@@ -23,8 +23,8 @@ from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.absences import pushes_of
 from tests.fake_device import FakeArray, FakeDevice
+from tests.mpiddl.architecture.counted_costs import backup_workers
 from tests.sampling import sweep
-from theory.communication.cost import backup_workers
 
 NETWORK = Network(alpha=1e-5, beta=1e-9)
 GAM, D, LAYERS = 0.125, 6, 2

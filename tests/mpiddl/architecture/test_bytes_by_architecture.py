@@ -12,15 +12,13 @@ from mpiddl.event_log import EVENT_FIELDS
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
+from tests.mpiddl.architecture.counted_costs import backup_workers, dynamic, eager
 from theory.communication.cost import (
     ALLGATHER,
     ALLREDUCE,
     BARRIER,
     SHARED_MEMORY,
-    backup_workers,
     compressed_server,
-    dynamic,
-    eager,
     gossip,
     gossip_over,
     pairwise,

@@ -13,10 +13,11 @@ from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
+from tests.mpiddl.architecture.counted_costs import dynamic
 from tests.mpiddl.poisoned import Poisoned
 from tests.mpiddl.recursions import gradients, sign, topk
 from tests.sampling import sweep
-from theory.communication.cost import ALLGATHER, ALLREDUCE, dynamic
+from theory.communication.cost import ALLGATHER, ALLREDUCE
 from theory.communication.wire import PAYLOAD_BYTES
 
 GAM, D, W = 0.125, 6, 8

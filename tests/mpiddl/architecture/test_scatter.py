@@ -17,8 +17,8 @@ from mpiddl.compression import compressors
 from mpiddl.errors import ConfigurationError, Diverged
 from mpiddl.problems.placement import OnDevice
 from tests.fake_device import FakeDevice
+from tests.mpiddl.architecture import two_stage
 from tests.sampling import sweep
-from theory.communication.compressors import two_stage
 from theory.communication.cost import scatter_allgather
 
 SCATTER = "allreduce:reduce=scatter"

@@ -15,11 +15,12 @@ from mpiddl.problems.placement import OnDevice
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
 from tests.fake_device import FakeArray, FakeDevice
+from tests.mpiddl.architecture.counted_costs import eager
 from tests.mpiddl.delivery_orders import note_order
 from tests.mpiddl.poisoned import Poisoned
 from tests.mpiddl.recursions import bsp, sign, topk
 from tests.sampling import sweep
-from theory.communication.cost import ALLGATHER, ALLREDUCE, eager
+from theory.communication.cost import ALLGATHER, ALLREDUCE
 from theory.communication.wire import PAYLOAD_BYTES
 
 GAM, D, LAYERS, W = 0.125, 6, 2, 8

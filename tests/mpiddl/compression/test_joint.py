@@ -14,11 +14,11 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.problems import problem
 from mpiddl.train import Run, simulate
 from mpiddl.variant import Variant
-from theory.communication.compressors.sparsifiers import (
-    CYCLIC_LEADER,
+from tests.theory.communication.cyclic_leader import (
     cyclic_leader_fraction,
     cyclic_leader_worst_case,
 )
+from theory.communication.compressors.sparsifiers import CYCLIC_LEADER
 from theory.communication.cost.exchanges import oktopk
 
 COMPRESSORS = ["countsketch", "gtopk", "oktopk", "scalecom"]

@@ -224,8 +224,6 @@ def test_curvatures_of_least_squares_are_attained(name):
     curvatures = np.linalg.eigvalsh(hessians)
     assert curvatures.max() == pytest.approx(problem.constants.L, rel=1e-12)
     assert curvatures.min() == pytest.approx(problem.constants.mu, rel=1e-9)
-    loss = max(np.sum(row[:-1] ** 2) for row in problem._rows)
-    assert problem.sample_smoothness == pytest.approx(loss)
 
 
 def test_collinear_least_squares_has_no_unique_optimum():

@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 
+from tests.mpiddl.architecture.counted_costs import dynamic, eager
 from theory.communication.cost import (
     ALLGATHER,
     ALLREDUCE,
@@ -13,8 +14,6 @@ from theory.communication.cost import (
     allreduce,
     ceil_log2,
     compressed_server,
-    dynamic,
-    eager,
     floor_log2,
     gossip,
     gossip_over,

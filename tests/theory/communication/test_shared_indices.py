@@ -5,11 +5,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from theory.communication.compressors.sparsifiers import (
-    CYCLIC_LEADER,
+from tests.theory.communication.cyclic_leader import (
     cyclic_leader_fraction,
     cyclic_leader_worst_case,
 )
+from theory.communication.compressors.sparsifiers import CYCLIC_LEADER
 
 SIZES = [(1, 4, 1), (2, 3, 1), (2, 8, 3), (5, 10, 2), (3, 100, 1)]
 

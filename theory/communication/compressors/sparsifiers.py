@@ -4,11 +4,9 @@ Notation  k: entries kept, exactly or on average; s: bin size;
           norm2 = sum_i |x_i|^2, where x_i is the vector of rank i
 """
 
-import numpy as np
 import sympy as sp
 
 from theory.common.algebra import is_zero
-from theory.common.arrays import Floats
 from theory.common.positivity import Domain
 from theory.communication.compressors.base import ErrorBound, ProofOfValue
 from theory.symbols import b, n, s
@@ -153,20 +151,3 @@ CYCLIC_LEADER = ErrorBound(False, k / (n * b), "", _cyclic_leader)
 
 Its delta is the retained fraction of `norm2`, averaged over n rounds.
 """
-
-
-def cyclic_leader_fraction(x: Floats, parameter: int) -> float:
-    """Return the retained fraction of the squared norm of x (n, b), averaged over leaders."""
-    chosen = np.argsort(-np.abs(x), axis=-1, kind="stable")[:, :parameter]
-    return float(np.mean([(x[:, entries] ** 2).sum() for entries in chosen]) / (x**2).sum())
-
-
-def cyclic_leader_worst_case(ranks: int, size: int, parameter: int) -> Floats:
-    """Return adversarial rows (ranks, size) whose retained fraction is barely above k/(n (b - k)).
-
-    Row 0 is zero at the indices that the other ranks select, and large elsewhere.
-    """
-    first = np.arange(size) < parameter
-    rows: Floats = np.tile(np.where(first, 1.0, 0.0), (ranks, 1))
-    rows[0] = np.where(first, 0.0, 1e6)
-    return rows

@@ -29,10 +29,7 @@ from theory.communication.cost.exchanges import (
     WITH_REFRESH,
     allgatherv,
     alltoall,
-    backup_workers,
     compressed_server,
-    dynamic,
-    eager,
     gossip,
     gossip_over,
     pairwise,
@@ -44,6 +41,6 @@ from theory.communication.cost.sums import ALLREDUCE, allreduce
 
 __all__ = ["ALLGATHER", "ALLREDUCE", "BARRIER", "SHARED_MEMORY", "Cost", "NumericCost", "allreduce"]
 __all__ += ["ceil_log2", "double_tree_time", "floor_log2", "allgatherv", "gossip", "gossip_over"]
-__all__ += ["backup_workers", "dynamic", "eager", "pairwise", "parameter_server"]
+__all__ += ["pairwise", "parameter_server"]
 __all__ += ["ALLTOALL", "BROADCAST", "JOINT_COMPRESSION", "MERGE", "WITH_REFRESH", "alltoall"]
 __all__ += ["compressed_server", "scatter_allgather", "square_side"]

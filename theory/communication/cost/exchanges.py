@@ -25,7 +25,6 @@ from theory.communication.wire import terngrad as terngrad_bytes
 from theory.symbols import b, byte_time, latency, n, reduce_time, w
 
 HEADER = 4  # bytes of a record's length prefix in Bruck's all-gather
-COUNTER_BYTES = 8  # bytes per rank in a round announcement: its number of included updates
 REPLY_HEADER = 8  # bytes of a server's reply header: the round, and whether it used the push
 BOUNDARY_BYTES = 8  # bytes of a region boundary of Ok-Topk (float64)
 m = b * w
@@ -165,40 +164,6 @@ def compressed_server(
     bytes_per_sender = sum(count * (up(size) + down(size)) for size, count in sizes if count)
     messages = 2 * senders * sum(count for _, count in sizes)
     return NumericCost(messages, senders * bytes_per_sender, nan)
-
-
-def backup_workers(pushes: int | sp.Expr, servers: int | sp.Expr = 1) -> Cost:
-    """Return the cost for dedicated servers to receive and answer pushes, including late ones.
-
-    A round has n - backup pushes if the stragglers send nothing. The time is exact in the same
-    cases as for `parameter_server`. The number of late pushes is timing-dependent and not
-    predicted.
-
-    `pushes` counts those to each server. If that differs, evaluate each shard with `servers` = 1.
-    """
-    shards = smaller(servers, b)
-    shard = sp.ceiling(b / sp.sympify(servers)) * w
-    time = smaller(1, b) * pushes * (2 * latency + byte_time * (2 * shard + REPLY_HEADER))
-    return Cost(2 * pushes * shards, pushes * (2 * m + REPLY_HEADER * shards), time)
-
-
-def eager(allreduce: Cost, pushes: int | sp.Expr, rounds: int | sp.Expr) -> Cost:
-    """Return the cost of eager all-reduce, in which rank 0 announces each round.
-
-    A rank reports a push with an empty message. An announcement broadcasts n 8-byte counters
-    along a tree. The number and start of rounds are timing-dependent, so the time is NaN.
-
-    `pushes` is the total of the ranks other than 0.
-    """
-    round_bytes = allreduce.bytes + (n - 1) * n * COUNTER_BYTES
-    return Cost(pushes + rounds * (allreduce.messages + n - 1), rounds * round_bytes, sp.nan)
-
-
-def dynamic(scalar: Cost, vector: Cost, rounds: int | sp.Expr, averages: int | sp.Expr) -> Cost:
-    """Return the cost of dynamic averaging: an 8-byte all-reduce per round, plus the averages."""
-    one = {b: sp.Integer(1), w: sp.Integer(8)}
-    parts = zip(vars(scalar).values(), vars(vector).values(), strict=True)  # messages, bytes, time
-    return Cost(*(rounds * check.subs(one) + averages * average for check, average in parts))
 
 
 BROADCAST = Cost(n - 1, (n - 1) * m, ceil_log2(n) * (latency + byte_time * m))

@@ -5,10 +5,13 @@ import warnings
 import numpy as np
 import pytest
 
-from mpiddl.architecture.skew import BLOCKS, SkewTest, SkewWatch
 from mpiddl.comm.simulated import Simulator
 from mpiddl.recipes import recipes
 from tests.mpiddl.bare_core import open_core
+
+pytest.importorskip("torch")
+
+from mpiddl_extras.pytorch.local_steps.skew import BLOCKS, SkewTest, SkewWatch
 
 pytestmark = pytest.mark.slow
 

@@ -2,13 +2,13 @@
 
 Idea    Sum each worker's deviation c_i - mean_j c_j over blocks of steps. On IID data it is noise,
         and distant blocks are uncorrelated. A worker with data of its own keeps pulling one way.
-Cost    a sample of each message (messages.py); one all-reduce of 64 numbers in 128 steps
+Cost    a sample of each message (`MessageAverage`); one all-reduce of 64 numbers in 128 steps
 Quality It shows neither the cause, nor whether training is slower.
 
 `SkewWatch` collects the blocks, and `SkewTest` judges them. A steady pull of 0.5 under noise of
 variance 1 gives any two blocks the correlation 0.5² / (1 + 0.5²) = 0.2:
 
->>> from mpiddl.architecture.skew import BLOCKS, SkewTest
+>>> from mpiddl_extras.pytorch.local_steps.skew import BLOCKS, SkewTest
 >>> noise = np.random.default_rng(0).standard_normal((BLOCKS, 10_000))
 >>> for blocks in noise, noise + 0.5:
 ...     test = SkewTest(period=16)
