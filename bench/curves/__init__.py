@@ -4,6 +4,7 @@
 |-----------------------------------------|-------|---------------------------------------------|
 | `command`                               | all   | the sequence of work                        |
 | `judging`, `mpi_run`, `rows`, `timing`  | any   | the work on one row, and its verdict        |
+| `lateness`, `small_step`                | any   | a row's delays; a step that is too small    |
 | `output`, `terminal`, `short_terminal`  | 0     | the printed lines                           |
 | `files`, `saved`, `plots`               | 0     | the stored rows                             |
 | `question`                              | 0     | the answer                                  |

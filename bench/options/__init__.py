@@ -1,6 +1,7 @@
 """What the options of all commands share. Each command has its own subclass beside its code.
 
 values.py parses single values, flags.py declares common flags, and data.py has those of data files.
+questions.py has those of the questions of `run`, and arguments.py those of the Python calls.
 """
 
 from argparse import ArgumentParser as Parser

@@ -19,12 +19,12 @@ methods         the settings of the rows' NumPy recursions
 recursions      the errors of those, and whether the library equals them
 
 The theorems, which only rank 0 builds:
-nonconvex       the terms of its nonconvex order that a row attains
 cells           the powers of a cell's two measured terms
 bounds          each cell's bound beside the library's errors
 judging         the verdicts on a row's exponents and bounds
 
 command         the sequence on all ranks
+of_variants     `--variant`: the measured rates of any variant, without a verdict
 
 The results:
 table           the cells and sentences, for `output` (the terminal) and `section` (the report)

@@ -11,7 +11,8 @@ behind error feedback on updates, with one step per round, is refused as ambiguo
 may be left out; they default to ``allreduce / identity / whole / sgd:0.1``.
 
 spelling.py rewrites what people type in that form, and convergence.py warns of a variant that is
-likely to diverge. The step that runs a variant is in mpiddl/core.py.
+likely to diverge. short_shards.py warns if shards undo a compressor's saving. The step that runs a
+variant is in mpiddl/core.py.
 """
 
 from dataclasses import dataclass, replace

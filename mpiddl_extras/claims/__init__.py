@@ -15,7 +15,7 @@ implying     whether a theorem implies it
 nonconvex    the terms of its nonconvex order that a row attains
 families     runs along which the error outgrows it
 hard_runs    their errors on the hard function
-lower_bounds errors on convex losses that outgrow it
+lower_bounds  errors on convex losses that outgrow it
 neighbours   its other readings, and the claims that say less
 verdict      the answer
 show         the command, which also shows rules and variants

@@ -13,6 +13,9 @@ step size gam, gradient variance sigma2, heterogeneity zeta2. In a curve, "dista
 
 Many `judge` methods also have a *control*: the same test on a case that must fail it, such as top-k
 without error feedback. `require_control_fails` then lets the claim hold only if it does fail.
+
+Most modules register a claim. The others serve several: judge.py has the tests, critical.py finds
+critical values, wrappers.py has problems, and the folder `exact` has exact moments.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence

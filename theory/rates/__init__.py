@@ -7,4 +7,5 @@ rates            that table in four formats
 tradeoffs        the period, ratio and staleness that minimize the training time
 typeset          orders in LaTeX
 page, repeats    the page that states every theorem; names for the long parts of its formulas
+cli, row         the commands; one row of the table of rates, as `theory show` prints it
 """

@@ -1,7 +1,8 @@
 """The twelve cells: published algorithms for four synchronizations on three architectures.
 
 runs.py simulates them on a common problem, network and straggler model; results.py ranks them;
-table.py and files.py print and save the results. The command is bench/commands/cells.py.
+table.py and files.py print and save the results. tuning.py has the two phases. The command is
+bench/commands/cells.py, with options.py.
 """
 
 from collections.abc import Mapping

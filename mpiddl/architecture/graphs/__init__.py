@@ -22,6 +22,6 @@ if n = 2^m   [6] column-stochastic only, for push_sum
 
 Random graphs take a seed: `random_regular:4,seed=1`. Inside an architecture, whose own options are
 separated by commas, write `gossip:random_regular:4;seed=1`. Neighbours that coincide for small n
-count once. The architecture's `weights=` option replaces the edge weights (topology.py).
+count once. The architecture's `weights=` option replaces the edge weights (../topology.py).
 `theory.communication.mixing` has closed forms of lam.
 """

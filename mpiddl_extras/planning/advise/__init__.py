@@ -6,6 +6,6 @@ ranks the methods.
 
 --model is read by model_sizes.py, or by model_files.py with layers.py.
 
-Reading order: changes.py (what-if analysis), advice.py (the result as data), caveats.py,
-answer.py (the short output), table.py (the details), published.py, accuracy.py, command.py.
+Reading order: changes.py (what-if analysis), advice.py (the result as data), caveats.py, answer.py
+(the short output), table.py (the details), published.py, accuracy.py, options.py, command.py.
 """

@@ -21,7 +21,7 @@ Rough     These predictions are marked and never recommended: SSP and ASP; gossi
           the double tree; halving-doubling and recursive doubling in buckets, unless the nodes are
           a power of two; servers and gossip with several GPUs per node, which are timed as if a
           node first summed its gradients, as BytePS does and mpiddl does not.
-Tests     test_against_simulator.py and test_grouped_steps.py compare step times with the
+Tests     test_against_simulator and test_grouped_steps compare step times with the
           simulator's, on 2 to 8 nodes with equal workers or one slow worker. With random delays,
           the error can be larger. The simulator encodes in no time, so the speed of compressors is
           not tested.

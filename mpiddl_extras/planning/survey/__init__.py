@@ -9,5 +9,5 @@ The survey measured seven lossless methods, three models and three networks on u
 calibration.csv holds its results for 1, 4 and 8 GPUs (see SOURCE). Twelve host and network
 parameters are fitted to them, and the step model predicts the rest.
 
-Reading order: table.py, methods.py, fit.py, results.py, show.py, files.py, command.py.
+Reading order: table.py, methods.py, fit.py, results.py, show.py, files.py, options.py, command.py.
 """

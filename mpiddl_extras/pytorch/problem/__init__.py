@@ -9,7 +9,8 @@ The reported loss f is the mean over the loader's samples in evaluation mode. By
 statistics are recomputed from the samples for each evaluated model; other buffers are as trained.
 
 Start with torch_problem.py, whose arguments are checked in arguments.py. The forward pass
-(forward.py) waits for the whole model. See backward.py for the backward pass.
+(forward.py) waits for the whole model. See backward.py for the backward pass, and graph.py for what
+is inspected before it. seeding.py seeds a step, and accuracy.py scores a classifier.
 """
 
 from mpiddl_extras.pytorch.problem.torch_problem import TorchProblem

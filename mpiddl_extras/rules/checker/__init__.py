@@ -23,6 +23,7 @@ Nonconvex and convex losses need three more:
 | `levels`     | the test of a certificate for all smaller step sizes, and its bound        |
 
 `last_iterate` builds on these three, for a bound that is a formula in mu.
+`errors` has the reasons why there is no proof.
 
 It all relies on the tracer in `rules.runtime`: `recording`, `tracing`, `program`, `state`
 and `isolation`.

@@ -16,10 +16,14 @@
 | `metrics`                      | how good a model is                                           |
 | `comparison`, `verdicts`       | the search for a step size, and ties; who wins, in words      |
 | `ranking`, `figure`            | the value of `compare_rules`, and its figure                  |
+| `notebook`                     | figures and tables for a notebook                             |
+| `curves`                       | a variant's measured and predicted curves, as a value         |
 | `prove`, `proof_replay`        | `prove_rule`; the test that a rule runs as it was traced      |
 | `any_graph`                    | the matrix that stands for an interval of eigenvalues         |
+| `proof_setting`                | the options, graphs and compressors that a theorem is about   |
 | `proving`                      | the step sizes that are proved for the data's constants       |
 | `budget`                       | the time that an analysis may take                            |
+| `worst_problem`                | a rule's worst quadratics, as problems to train               |
 
 The shipped rules and what runs them are in `mpiddl.rules`. The commands are in
 `mpiddl_extras.rules.commands.rule` and `mpiddl_extras.rules.commands.prove`.

@@ -12,6 +12,8 @@ with a slack variable p or q >= 0.
 
 Notation  k: entries kept; s: levels; l1 = sum |x_j|; norm2 = |x|^2; rest = b - k;
           kept, dropped: the retained part of |x|^2, and the squared error
+Files     base.py a guarantee | quantizers.py, sparsifiers.py, low_rank.py the families |
+          definitions.py the compressors as formulas
 """
 
 import sympy as sp

@@ -1,6 +1,7 @@
 """From a name to its theory.
 
 `names` reads the name, `matching` finds the written theorem, and `result` prints the answer.
+`asynchrony` adds what is known about the arrival order of an asynchronous variant.
 """
 
 from mpiddl_extras.rules.runs.setting import WORKERS
