@@ -11,7 +11,7 @@ from bench.predictions.translate import algorithm_of, missing_parts
 from mpiddl.architecture.allreduce import AllReduce, group_size
 from mpiddl.architecture.scatter import uses_scatter
 from mpiddl.event_log import EVENT_FIELDS
-from mpiddl.traits import ArchitectureTraits
+from mpiddl.system.traits import ArchitectureTraits
 
 
 def measurements(outcome: Outcome) -> dict[str, Any]:

@@ -42,7 +42,7 @@ from mpiddl.compression import (
     open_state,
 )
 from mpiddl.errors import ConfigurationError
-from mpiddl.traits import ChannelTraits, CompressorTraits
+from mpiddl.system.traits import ChannelTraits, CompressorTraits
 
 REDUCE_MODES = ("gather", "scatter", "auto", "sum")
 OWNER_STREAM = 1  # the owners' message stream; messages to owner j use stream 2 j, as with servers

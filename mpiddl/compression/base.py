@@ -16,7 +16,7 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.compression.sparse_entries import SparseEntries
 from mpiddl.registry import ComponentSpec
-from mpiddl.traits import CompressorTraits
+from mpiddl.system.traits import CompressorTraits
 
 type Shapes = tuple[tuple[int, ...], ...]
 """Shapes of the layers that a vector is made of, in order."""

@@ -23,7 +23,7 @@ from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.compression.sparse import WithValueCompressor
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import split_unquoted
-from mpiddl.traits import CompressorTraits
+from mpiddl.system.traits import CompressorTraits
 
 # imported here, so that the registry need not scan the package
 CHANNEL_MODULES = diana, difference, ecq, error_feedback, low_pass, momentum_correction

@@ -21,7 +21,7 @@ from mpiddl.grader.diagnostics import (
 from mpiddl.grader.runs import Outcome, Program, Runner, first_ranks
 from mpiddl.optim.rates import Rate
 from mpiddl.problems import Problem
-from mpiddl.traits import OptimizerTraits
+from mpiddl.system.traits import OptimizerTraits
 
 ROUNDS = 12  # after any warm-up
 LONG_RUN = 1000  # in rounds; the end of a longer run says little about its start

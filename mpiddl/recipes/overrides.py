@@ -18,7 +18,7 @@ from mpiddl.compression.wrappers import AdaptiveWrapper, StagedWrapper
 from mpiddl.errors import ConfigurationError
 from mpiddl.registry import Registry, split_arguments
 from mpiddl.system.signatures import signature
-from mpiddl.traits import ArchitectureTraits
+from mpiddl.system.traits import ArchitectureTraits
 from mpiddl.variant import Variant, default_optimizers, refuse_implied_local_adam
 
 type Recipe = Callable[..., Variant]

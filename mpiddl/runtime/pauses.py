@@ -13,7 +13,7 @@ from mpiddl.comm.engine import Handle, Task
 from mpiddl.errors import MpiddlError
 from mpiddl.runtime.coordinator import WAIT, Coordinator
 from mpiddl.runtime.driver import Driver
-from mpiddl.traits import ArchitectureTraits
+from mpiddl.system.traits import ArchitectureTraits
 
 
 class Session(Protocol):

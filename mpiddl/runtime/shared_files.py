@@ -6,7 +6,7 @@ from typing import Any
 
 from mpiddl.architecture.topology import is_path
 from mpiddl.system.inputs.loading import Reader, read_on_rank_0
-from mpiddl.traits import ArchitectureTraits
+from mpiddl.system.traits import ArchitectureTraits
 lazy from mpiddl.schedule.timed import TimedSchedule
 lazy from mpiddl.system.inputs.graphs import read_graph
 lazy from mpiddl.system.inputs.times import read_times

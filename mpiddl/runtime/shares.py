@@ -24,7 +24,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.optim import InnerOuterPair
 from mpiddl.optim.momentum import Momentum
 from mpiddl.optim.sgd import SGD
-from mpiddl.traits import ArchitectureTraits
+from mpiddl.system.traits import ArchitectureTraits
 from mpiddl.variant import Variant
 lazy from mpiddl.architecture.parameter_server import ParameterServer
 

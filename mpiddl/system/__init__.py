@@ -10,4 +10,5 @@ saving, symlinks     writing files whole; links among them
 locks                keeping a second job out of a folder
 packages, extras     finding the project's other packages; the table of what the extras add
 lazy, signatures     submodules that load on first use; parameters without their annotations
+traits               the attributes that only some components have, with their defaults
 """

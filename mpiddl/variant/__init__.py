@@ -35,7 +35,7 @@ from mpiddl.optim.sgd import SGD
 from mpiddl.registry import Implicit, unknown_message
 from mpiddl.schedule import Schedule, schedules
 from mpiddl.synchronization import ManualPeriod, Synchronization, synchronizations
-from mpiddl.traits import ArchitectureTraits, ChannelTraits, OptimizerTraits
+from mpiddl.system.traits import ArchitectureTraits, ChannelTraits, OptimizerTraits
 from mpiddl.variant.spelling import DEFAULT_PARTS, normalized_parts, split
 
 __all__ = ["Variant", "check_warmup", "parse_channel", "split"]

@@ -33,8 +33,8 @@ from mpiddl.compression.threelc import ThreeLC
 from mpiddl.compression.wrappers import StagedWrapper
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import UNBOUNDED_ROUNDS
+from mpiddl.system.traits import ChannelTraits
 from mpiddl.system.validation import ConvergenceWarning, warn_at_users_line
-from mpiddl.traits import ChannelTraits
 from mpiddl.variant import Variant
 
 SAMPLE_ENTRIES = 1 << 16  # enough to measure an error to about 1 %, in milliseconds

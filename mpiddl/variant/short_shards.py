@@ -19,8 +19,8 @@ from mpiddl.architecture.shards import shards
 from mpiddl.compression import Compressor, Shapes, is_uncompressed
 from mpiddl.compression.channels import parse_channel
 from mpiddl.layout import BucketPlan
+from mpiddl.system.traits import ArchitectureTraits
 from mpiddl.system.validation import warn_at_users_line
-from mpiddl.traits import ArchitectureTraits
 from mpiddl.variant import Variant
 
 MAX_INFLATION = 2  # the bytes of all shards, over those of whole buckets

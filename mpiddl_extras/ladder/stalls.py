@@ -6,7 +6,7 @@ from mpiddl.architecture.scatter import nested_compressors
 from mpiddl.compression import Compressor
 from mpiddl.compression.base import declares
 from mpiddl.compression.error_feedback import GradientErrorFeedback
-from mpiddl.traits import OptimizerTraits
+from mpiddl.system.traits import OptimizerTraits
 from mpiddl.variant import Variant
 
 STALLING_NAME = re.compile(  # of a user's compressor that does not set `stalls_under_adam`

@@ -23,7 +23,7 @@ from mpiddl.optim.sgd import SGD
 from mpiddl.runtime.param_writes import is_plain_average
 from mpiddl.synchronization.post_local import PostLocal
 from mpiddl.system.signatures import signature
-from mpiddl.traits import ArchitectureTraits, ChannelTraits
+from mpiddl.system.traits import ArchitectureTraits, ChannelTraits
 from mpiddl.variant import DEFAULTS, Variant, parse_channel
 from mpiddl.variant.spelling import normalized_parts
 from mpiddl_extras.pytorch.ownership import states_like

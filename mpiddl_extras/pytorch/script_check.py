@@ -12,7 +12,7 @@ from math import inf, isclose
 import torch
 from torch import Tensor
 
-from mpiddl.traits import ChannelTraits
+from mpiddl.system.traits import ChannelTraits
 from mpiddl_extras.pytorch.algorithm import Algorithm
 from mpiddl_extras.pytorch.recipe import EXCHANGE_UPDATES, ParameterGroup, initial_rate
 

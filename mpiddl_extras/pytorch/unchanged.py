@@ -26,7 +26,7 @@ from mpiddl.compression import Channel, is_uncompressed
 from mpiddl.compression.base import keeps_zeros
 from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.core import Core
-from mpiddl.traits import ArchitectureTraits
+from mpiddl.system.traits import ArchitectureTraits
 from mpiddl.variant import parse_channel
 from mpiddl_extras.pytorch import residuals
 from mpiddl_extras.pytorch.algorithm import Algorithm

@@ -28,7 +28,7 @@ from mpiddl.compression.error_feedback import GradientErrorFeedback
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
 from mpiddl.replica import BucketState
-from mpiddl.traits import ArchitectureTraits, ChannelTraits
+from mpiddl.system.traits import ArchitectureTraits, ChannelTraits
 from mpiddl_extras.pytorch import residuals
 from mpiddl_extras.pytorch.bypass import Bypass
 from mpiddl_extras.pytorch.gradients.last_mean import LastMean

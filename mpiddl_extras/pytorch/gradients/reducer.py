@@ -26,7 +26,7 @@ from mpiddl.compression.after import without_delay
 from mpiddl.compression.direct import MemorylessChannel
 from mpiddl.core import Core
 from mpiddl.errors import ConfigurationError
-from mpiddl.traits import ArchitectureTraits, CompressorTraits
+from mpiddl.system.traits import ArchitectureTraits, CompressorTraits
 from mpiddl_extras.pytorch.bypass import Bypass
 from mpiddl_extras.pytorch.flat import FlatParameters, can_alias
 from mpiddl_extras.pytorch.gradients.compression_guard import CompressionGuard, Votes

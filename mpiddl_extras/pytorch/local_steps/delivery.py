@@ -17,7 +17,7 @@ from mpiddl.architecture.allreduce import AllReduceExchange
 from mpiddl.arrays import Array, namespace, on_host
 from mpiddl.layout import Layout
 from mpiddl.replica import BucketStates
-from mpiddl.traits import OptimizerTraits
+from mpiddl.system.traits import OptimizerTraits
 
 READING_INTERVAL = 4  # rounds
 MIN_READINGS = 6  # a sparse message needs some rounds to get to every entry

@@ -34,7 +34,7 @@ from mpiddl.core import Core
 from mpiddl.errors import Diverged
 from mpiddl.runtime.coordinator import NO_WRITE, WRITE, Coordinator, unshared_load
 from mpiddl.runtime.replicas import checksum
-from mpiddl.traits import ArchitectureTraits, ChannelTraits
+from mpiddl.system.traits import ArchitectureTraits, ChannelTraits
 from mpiddl_extras.ladder import ring_factor
 from mpiddl_extras.pytorch import residuals
 from mpiddl_extras.pytorch.algorithm import Algorithm

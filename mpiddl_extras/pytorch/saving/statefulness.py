@@ -17,7 +17,7 @@ from mpiddl.compression.direct import CompressorState, MemorylessChannel, open_c
 from mpiddl.compression.gtopk import GTopK
 from mpiddl.compression.identity import Identity
 from mpiddl.optim import OptimizerConfig
-from mpiddl.traits import CompressorTraits
+from mpiddl.system.traits import CompressorTraits
 
 MIN_WIDTH = 32  # of the square layer on which a compressor is tried
 

@@ -28,7 +28,7 @@ from mpiddl.compression.channels import parse_channel
 from mpiddl.core import Core
 from mpiddl.errors import CheckpointError, ConfigurationError
 from mpiddl.runtime.replicas import checksum
-from mpiddl.traits import ArchitectureTraits, OptimizerTraits
+from mpiddl.system.traits import ArchitectureTraits, OptimizerTraits
 from mpiddl_extras.pytorch import residuals
 from mpiddl_extras.pytorch.algorithm import Algorithm
 from mpiddl_extras.pytorch.flat import FlatParameters, tensor_checksum

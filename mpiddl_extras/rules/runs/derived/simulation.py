@@ -16,8 +16,8 @@ from mpiddl.job import Progress, Run
 from mpiddl.layout import Layout
 from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event
 from mpiddl.problems.quadratic import Quadratic
+from mpiddl.system.traits import CompressorTraits
 from mpiddl.train import simulate
-from mpiddl.traits import CompressorTraits
 from mpiddl.variant import Variant
 from mpiddl_extras.rules.runs.derived.parts import NoRuleError
 from mpiddl_extras.rules.runs.derived.writing import SHAPES

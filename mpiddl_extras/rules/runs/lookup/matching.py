@@ -11,7 +11,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.job import Run
 from mpiddl.optim.rates import Decay, Rate
 from mpiddl.problems import problem
-from mpiddl.traits import ChannelTraits, CompressorTraits
+from mpiddl.system.traits import ChannelTraits, CompressorTraits
 from mpiddl.variant import Variant
 from mpiddl_extras.rules.runs.derived.simulation import SIZE
 from mpiddl_extras.rules.runtime.names import ShippedRule, options_of

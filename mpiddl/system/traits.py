@@ -3,6 +3,7 @@
 A user's component needs only its protocol, so a base class could not hold these defaults.
 
 >>> from mpiddl.architecture import architectures
+>>> from mpiddl.system.traits import ArchitectureTraits
 >>> ArchitectureTraits(architectures.parse("ps:backup=1")).backup
 1
 >>> ArchitectureTraits(architectures.parse("allreduce")).backup

@@ -7,7 +7,7 @@ import pytest
 from mpiddl.architecture import architectures
 from mpiddl.compression import channel_types, compressors
 from mpiddl.optim import optimizers
-from mpiddl.traits import (
+from mpiddl.system.traits import (
     ArchitectureTraits,
     ChannelTraits,
     CompressorTraits,
