@@ -14,10 +14,6 @@ WITHOUT_FULL_MAP = (
     "theory/testbed",
     "theory/verify",
     "bench/verify",
-    "mpiddl/comm",
-    "mpiddl/train",
-    "mpiddl_extras/logs/reading",
-    "mpiddl_extras/measuring",
 )
 FOLDERS = sorted(
     folder

@@ -1,12 +1,11 @@
-"""Time the steps of a method, in the simulator or under MPI, and judge them."""
+"""Time the steps of a method, in the simulator, and judge those or the steps under MPI."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from tempfile import NamedTemporaryFile
-from time import perf_counter, process_time
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
@@ -14,21 +13,15 @@ from bench.harness.timelines.bars import timeline
 from bench.perfmodel.models import workload
 from bench.schedules.methods import MODELS, Setting, variant_of
 from bench.schedules.prediction import least_seconds, predicted_seconds
-from bench.schedules.scale_model import STEP_SIZE, SampledQuadratic, TimedQuadratic
+from bench.schedules.scale_model import TimedQuadratic
 from bench.schedules.table import TOLERANCES, ScheduleRecord
 from mpiddl.comm.simulated import Simulator, Span
-from mpiddl.layout import Layout
 from mpiddl.schedule.partitioned import Partitioned
-from mpiddl.train import Run, rank_program, run
+from mpiddl.train import Run, rank_program
 from mpiddl.variant import Variant
 
-if TYPE_CHECKING:
-    from mpiddl.comm.mpi import MPICommunicator
-
 ROUNDS = 4  # give three steps, each from the end of a backward pass to that of the next
-MESSAGE_ROUNDS = 16  # of a model without bytes, whose steps are short and vary more
 WARM_UP_STEPS = 2  # in which priority finds its order
-SAMPLED_STEPS = 4  # timed; of two equal methods, one wins all comparisons in 3 % of the runs
 
 
 class TimedRun(NamedTuple):
@@ -48,11 +41,12 @@ def simulate_method(method: str, setting: Setting) -> ScheduleRecord:
         ranks = setting.workers + variant.architecture.servers
         simulator = Simulator(ranks, setting.network, trace=spans if is_drawn else None)
         rounds = ROUNDS if is_drawn else _rounds_on_uneven_workers(variant)
-        job, problem = _job(variant, setting, rounds, clock=lambda: simulator.now)
+        problem = TimedQuadratic(setting.workers, setting.workload.layout, lambda: simulator.now)
+        job = timed_job(variant, setting, problem, rounds)
         results = simulator.run(partial(rank_program, job))[: setting.workers]
 
         is_right = all(problem.is_sgd_model(result.x, job.rounds) for result in results)
-        timed = TimedRun(_steps(problem)[_warm_up_steps(variant) :], is_right)
+        timed = TimedRun(step_seconds(problem)[warm_up_steps(variant) :], is_right)
         record = judge(method, setting, timed, "simulator")
         if not is_drawn:
             return record
@@ -68,69 +62,12 @@ def _rounds_on_uneven_workers(variant: Variant) -> int:
     Priority has two kinds: its third step follows a renewal of the order, and its fourth does not.
     """
     kinds = 2 if isinstance(variant.schedule, Partitioned) else 1
-    return _warm_up_steps(variant) + kinds + 1
+    return warm_up_steps(variant) + kinds + 1
 
 
-def _warm_up_steps(variant: Variant) -> int:
+def warm_up_steps(variant: Variant) -> int:
+    """Return the first steps of `variant` that are not timed."""
     return WARM_UP_STEPS if isinstance(variant.schedule, Partitioned) else 0
-
-
-def sampled_rounds(has_priority: bool) -> int:
-    """Return the rounds of a run with a `SampledQuadratic`.
-
-    Its first step touches new memory and its last writes the whole gradient, so neither is timed.
-    """
-    untimed_steps = (WARM_UP_STEPS if has_priority else 1) + 1
-    return untimed_steps + SAMPLED_STEPS + 1  # a step lies between two rounds
-
-
-def time_under_mpi(
-    comm: MPICommunicator, variant: Variant, setting: Setting, sampled: bool = False
-) -> TimedRun:
-    """Run `variant` on all ranks; collective. `sampled`: see `SampledQuadratic`."""
-    if sampled:
-        rounds = sampled_rounds(isinstance(variant.schedule, Partitioned))
-        timed_steps = slice(-1 - SAMPLED_STEPS, -1)
-    else:
-        rounds = _warm_up_steps(variant) + ROUNDS
-        timed_steps = slice(_warm_up_steps(variant), None)
-
-    job, problem = _job(variant, setting, rounds, clock=perf_counter, sampled=sampled)
-    result = run(job, comm)
-    is_server = comm.rank >= setting.workers
-    is_right = all(comm.allgather(is_server or problem.is_sgd_model(result.x, job.rounds)))
-    timed = TimedRun(_steps(problem)[timed_steps], is_right, result.exposed_seconds / job.rounds)
-    slowest: TimedRun = comm.allgather(timed)[setting.workers - 1]
-    return slowest
-
-
-def with_host_costs(comm: MPICommunicator, setting: Setting) -> Setting:
-    """Add the host's time for a byte and for a bucket, from steps that do not sleep; collective."""
-    # The bytes without messages: each worker trains the model alone.
-    with comm.split(comm.rank) as alone:
-        vector_seconds = _median_step(alone, "bsp", setting.workload.layout, ROUNDS, perf_counter)
-
-    # The messages without bytes: each has a single entry. Only CPU time counts, since ranks that
-    # share a core wait for it here, but seldom in a timed step, in which they mostly sleep.
-    layers = setting.workload.layout.names
-    tiny = Layout(layers, ((comm.size,),) * len(layers))
-    layerwise = "bsp / allreduce:ring / identity / layerwise"
-    message_seconds = _median_step(comm, layerwise, tiny, MESSAGE_ROUNDS, process_time)
-
-    return replace(
-        setting,
-        host_byte_seconds=max(comm.allgather(vector_seconds)) / setting.workload.bytes,
-        host_bucket_seconds=comm.allgather(message_seconds)[-1] / len(layers),
-    )
-
-
-def _median_step(
-    comm: MPICommunicator, variant: str, layout: Layout, rounds: int, clock: Callable[[], float]
-) -> float:
-    """Return this rank's median step under `variant`, without emulated computation; collective."""
-    problem = TimedQuadratic(comm.size, layout, clock)
-    run(Run(Variant.parse(f"{variant} / sgd:{STEP_SIZE}"), problem, rounds, curve=False), comm)
-    return float(np.median(np.diff(problem.backward_ends[comm.rank])))
 
 
 def judge(method: str, setting: Setting, timed: TimedRun, backend: str) -> ScheduleRecord:
@@ -192,16 +129,9 @@ def backward_times_file(setting: Setting) -> Iterator[str]:
         yield file.name
 
 
-def _job(
-    variant: Variant,
-    setting: Setting,
-    rounds: int,
-    clock: Callable[[], float],
-    sampled: bool = False,
-) -> tuple[Run, TimedQuadratic]:
-    arguments = setting.workers, setting.workload.layout, clock
-    problem = SampledQuadratic(*arguments, steps=rounds) if sampled else TimedQuadratic(*arguments)
-    job = Run(
+def timed_job(variant: Variant, setting: Setting, problem: TimedQuadratic, rounds: int) -> Run:
+    """Return the run of `variant` whose layers take as long as those of the setting's model."""
+    return Run(
         variant,
         problem,
         rounds,
@@ -209,9 +139,8 @@ def _job(
         compute_seconds=setting.compute_seconds,
         layer_costs=tuple(setting.workload.time_fractions.tolist()),
     )
-    return job, problem
 
 
-def _steps(problem: TimedQuadratic) -> list[float]:
+def step_seconds(problem: TimedQuadratic) -> list[float]:
     """Return the times between the last worker's backward passes."""
     return list(np.diff(problem.backward_ends[-1]).tolist())

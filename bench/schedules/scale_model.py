@@ -18,7 +18,6 @@ from mpiddl.problems import GRAD_READY, PARAMS_NEEDED, Event
 
 STEP_SIZE = 0.25  # large, so that one stale read changes the final model far more than rounding
 MODEL_RTOL = 1e-4  # for float32 sums in different orders
-SAMPLE_STRIDE = 4096  # entries; a pass over so few takes no time beside a step
 
 
 def scale_model(network: Workload, scale: float, shards: int) -> Workload:
@@ -79,29 +78,3 @@ class TimedQuadratic(ConstantGradient):
     def _sgd_model(self, steps: int, entries: slice = slice(None)) -> Array:
         share_of_optimum = 1 - (1 - STEP_SIZE) ** steps
         return share_of_optimum * (self.workers + 1) / 2 * self._fixed_gradient[entries]
-
-
-class SampledQuadratic(TimedQuadratic):
-    """A `TimedQuadratic` that leaves the passes over the gradient to the GPU that it emulates.
-
-    Only the last of its `steps`, which must not be timed, writes the whole gradient. The others
-    write a sample of each layer, and leave zeros between. So the final model shows a wrong sum in
-    any entry, and a lost or late update in any step.
-    """
-
-    def __init__(
-        self, workers: int, layout: Layout, clock: Callable[[], float], steps: int
-    ) -> None:
-        super().__init__(workers, layout, clock)
-        self._steps = steps
-        self._samples = [slice(span.start, span.stop, SAMPLE_STRIDE) for span in self._spans]
-
-    def _written_spans(self, worker: int) -> Sequence[slice]:
-        is_last = len(self.backward_ends[worker]) == self._steps - 1
-        return self._spans if is_last else self._samples
-
-    def _sgd_model(self, steps: int, entries: slice = slice(None)) -> Array:
-        model = super()._sgd_model(1)
-        for sample in self._samples:
-            model[sample] = super()._sgd_model(steps, sample)
-        return model[entries]

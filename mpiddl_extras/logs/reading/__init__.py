@@ -9,7 +9,7 @@ cells    the named values of one line
 fields   numbers that are chosen by their place, or by any text
 unnamed  the field to offer as the step
 picking  those numbers in each line, also after its words change
-headings counters on lines of their own, and the labels of --where
+headings  counters on lines of their own, and the labels of --where
 phrases  from other phrases to named values
 names    what a name means
 roles    which column holds which quantity

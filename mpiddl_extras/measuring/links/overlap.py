@@ -19,13 +19,7 @@ import numpy as np
 
 from bench.perfmodel.machine import MachineCosts
 from bench.perfmodel.workload import ITEMSIZE
-from bench.schedules.measuring import (
-    TimedRun,
-    backward_times_file,
-    judge,
-    time_under_mpi,
-    with_host_costs,
-)
+from bench.schedules.measuring import TimedRun, backward_times_file, judge
 from bench.schedules.methods import METHODS, Setting, columns, variant_of
 from bench.schedules.prediction import predicted_seconds
 from bench.schedules.table import ScheduleRecord
@@ -34,6 +28,7 @@ from mpiddl.comm.simulated import Network
 from mpiddl.schedule.planned import Planned
 from mpiddl_extras.measuring.links.hosts import Placement
 from mpiddl_extras.measuring.links.scaling.plan import is_same_speed, speed_text
+from mpiddl_extras.measuring.links.timed_steps import time_under_mpi, with_host_costs
 from mpiddl_extras.measuring.speed.measure import Measurement, summarize
 
 STRETCH = 3.0  # of all times, so that Python's work for each message is a small part of a step

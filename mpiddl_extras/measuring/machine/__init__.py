@@ -2,4 +2,6 @@
 
 The schedule `merged` groups layers into messages. For that it needs each layer's backward time,
 and the cost of an all-reduce: alpha seconds, plus beta seconds per byte.
+
+layers.py times the layers. command.py is the sequence, with options.py.
 """

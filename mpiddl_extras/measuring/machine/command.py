@@ -11,17 +11,11 @@ from bench.harness.network import measure_machine
 from bench.harness.root import from_root, require_writable
 from bench.harness.timing_model import ConstantGradient
 from bench.output.files import write_text
-from bench.perfmodel.machine import (
-    REPETITIONS,
-    LayerTimes,
-    MachineCosts,
-    Timing,
-    median_timing,
-    time_layers,
-)
+from bench.perfmodel.machine import REPETITIONS, MachineCosts, Timing, median_timing
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.layout import Layout
 from mpiddl.problems import Problem, problem
+from mpiddl_extras.measuring.machine.layers import LayerTimes, time_layers
 from mpiddl_extras.measuring.machine.options import MachineOptions
 from mpiddl_extras.measuring.timing_runs import time_runs, timing_run
 lazy from bench.output.tables import plain_table, print_table

@@ -7,5 +7,5 @@ median and the quartiles of the repetitions. Everything is measured once; a medi
 fails the command.
 
 Reading order: measure.py, auto.py, rounds.py, collectives.py, bucket.py, plain_loops.py,
-exchanges.py, compressors.py, simulator.py, comparison.py, command.py.
+exchanges.py, compressors.py, simulator.py, comparison.py, options.py, command.py.
 """

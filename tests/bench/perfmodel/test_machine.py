@@ -3,15 +3,8 @@
 import pytest
 
 from bench.perfmodel.cluster import named_network
-from bench.perfmodel.machine import (
-    SIZES,
-    addition_seconds,
-    fit_machine,
-    median_timing,
-    time_layers,
-)
+from bench.perfmodel.machine import SIZES, addition_seconds, fit_machine, median_timing
 from mpiddl.errors import ConfigurationError
-from mpiddl.problems import problem
 from tests.cost import FakeTime
 
 ADDED = [1e-10, 1e-10]
@@ -62,11 +55,6 @@ def test_an_interval_of_many_samples_excludes_outliers():
     assert (median_timing([3, 1, 2]).low, median_timing([3, 1, 2]).high) == (1, 3)
 
 
-def test_layers_and_additions_are_timed(monkeypatch):
+def test_additions_are_timed(monkeypatch):
     monkeypatch.setattr("bench.perfmodel.machine.time", FakeTime(tick=1.1e-3))
-    objective = problem("digits_mlp", 2, 0)
-    found = time_layers(objective, 9)
-    assert len(found.forward) == len(found.backward) == len(objective.layout.names)
-    assert all(0 < one.value < found.gradient.value for one in found.backward)
-    assert sum(one.value for one in found.forward) > 0
     assert all(0 < seconds < 1e-6 for seconds in addition_seconds())

@@ -30,7 +30,7 @@ lazy from rich.console import Console
 from bench.harness.header import print_header
 from bench.harness.root import from_root, require_writable
 from bench.output.files import new_folder, write
-from bench.schedules.measuring import TimedRun, backward_times_file, time_under_mpi
+from bench.schedules.measuring import TimedRun, backward_times_file
 from bench.schedules.methods import MODELS, Setting, variant_of
 from mpiddl.comm.mpi import MPICommunicator
 from mpiddl.errors import ConfigurationError
@@ -38,6 +38,7 @@ from mpiddl.system.saving import atomic_write
 from mpiddl_extras.measuring.links.options import LinksOptions
 from mpiddl_extras.measuring.links.scaling.plan import Plan, describe, make_plan, methods_on
 from mpiddl_extras.measuring.links.scaling.resources import by_host, is_used, measure_resources
+from mpiddl_extras.measuring.links.timed_steps import time_under_mpi
 lazy from bench.report.pictures import can_draw, plot_style
 lazy from mpiddl_extras.measuring.links.scaling.answer import answer
 lazy from mpiddl_extras.measuring.links.scaling.cells import (

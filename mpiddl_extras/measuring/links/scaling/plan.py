@@ -10,11 +10,11 @@ from dataclasses import dataclass, replace
 
 from bench.output.numbers import count, format_short, size
 from bench.perfmodel.models import workload
-from bench.schedules.measuring import sampled_rounds
 from bench.schedules.methods import METHODS, MODELS, Setting
 from mpiddl.comm.placement import group_by_host
 from mpiddl.comm.simulated import Network
 from mpiddl.errors import ConfigurationError
+from mpiddl_extras.measuring.links.timed_steps import sampled_rounds
 
 VECTORS = 10  # of a model's size on a rank; peaks of 8.5 were measured, with what malloc retains
 MIN_SCALE = 1e-4  # below it, most layers would be rounded up to one entry for each worker

@@ -12,7 +12,7 @@ import pytest
 from bench.cli import parse
 from bench.perfmodel.models import workload
 from bench.schedules import measuring
-from bench.schedules.measuring import TimedRun, backward_times_file, sampled_rounds
+from bench.schedules.measuring import TimedRun, backward_times_file
 from bench.schedules.methods import METHODS, MODELS, variant_of
 from mpiddl import Network, core
 from mpiddl.comm.simulated import Simulator
@@ -30,6 +30,7 @@ from mpiddl_extras.measuring.links.scaling.plan import (
     describe,
     make_plan,
 )
+from mpiddl_extras.measuring.links.timed_steps import SampledQuadratic, sampled_rounds
 
 BERT_BYTES = workload("bert_base").bytes
 MEMORY = Network(5e-6, 1.5e-10, 1e-10)
@@ -293,10 +294,12 @@ def simulated(method):
     with backward_times_file(setting) as path:
         variant = variant_of(method, setting, path)
         rounds = sampled_rounds(has_priority=False)
-        job, problem = measuring._job(variant, setting, rounds, lambda: simulator.now, sampled=True)
+        layout = setting.workload.layout
+        problem = SampledQuadratic(setting.workers, layout, lambda: simulator.now, rounds)
+        job = measuring.timed_job(variant, setting, problem, rounds)
         results = simulator.run(partial(rank_program, job))
     is_right = all(problem.is_sgd_model(result.x, rounds) for result in results)
-    return np.median(measuring._steps(problem)), is_right
+    return np.median(measuring.step_seconds(problem)), is_right
 
 
 @pytest.mark.slow

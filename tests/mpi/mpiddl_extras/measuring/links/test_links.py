@@ -8,7 +8,6 @@ import pytest
 from bench.harness.timing_model import ConstantGradient
 from bench.perfmodel.machine import MachineCosts, median_timing
 from bench.perfmodel.workload import Layer, Workload
-from bench.schedules import measuring
 from bench.schedules.methods import Setting
 from mpiddl.comm.simulated import Network
 from mpiddl.layout import Layout
@@ -20,6 +19,7 @@ from mpiddl_extras.measuring.links import (
     compression,
     counters,
     overlap,
+    timed_steps,
 )
 from mpiddl_extras.measuring.links.command import RUNNERS
 from mpiddl_extras.measuring.links.hosts import Placement
@@ -87,8 +87,8 @@ def test_step_time_is_compute_plus_exposed_communication(comm):
 
 
 def test_waiting_for_a_core_is_not_counted_as_the_cost_of_a_bucket(comm, monkeypatch):
-    monkeypatch.setattr(measuring, "MESSAGE_ROUNDS", 2)
-    monkeypatch.setattr(measuring, "perf_counter", count(step=3.0).__next__)
-    monkeypatch.setattr(measuring, "process_time", count(step=1.0).__next__)
-    setting = measuring.with_host_costs(comm, Setting("resnet50", comm.size, Network(2e-5, 8e-7)))
+    monkeypatch.setattr(timed_steps, "MESSAGE_ROUNDS", 2)
+    monkeypatch.setattr(timed_steps, "perf_counter", count(step=3.0).__next__)
+    monkeypatch.setattr(timed_steps, "process_time", count(step=1.0).__next__)
+    setting = timed_steps.with_host_costs(comm, Setting("resnet50", comm.size, Network(2e-5, 8e-7)))
     assert setting.host_bucket_seconds == pytest.approx(1 / len(setting.workload.layers))
