@@ -22,15 +22,16 @@ from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
 from mpiddl.architecture.shards import shards
-from mpiddl.arrays import block_slices, is_builtin
+from mpiddl.arrays import block_slices
 from mpiddl.comm.collectives.barrier import barrier
 from mpiddl.comm.engine import Wait
-from mpiddl.compression import Channel
+from mpiddl.compression import Channel, is_uncompressed
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import intersect
 from mpiddl.optim import InnerOuterPair, Optimizers, apply_optimizer
 from mpiddl.replica import Exchange
 from mpiddl.synchronization import Synchronization
+from mpiddl.system.traits import OptimizerTraits
 
 
 @architectures.register("shared")
@@ -47,11 +48,10 @@ class Shared(ServerlessArchitecture):
         self, channel: Channel, optimizers: Optimizers, sync: Synchronization, size: int
     ) -> None:
         """Reject compression, staleness and optimizers that cannot be sharded."""
-        name = str(channel) if is_builtin(channel.compressor) else type(channel.compressor).__name__
-        if name != "identity":
+        if not is_uncompressed(channel):
             raise ConfigurationError(
-                f"ranks that share memory read updates directly, so {name} cannot compress "
-                "them: use identity, or allreduce"
+                f"ranks that share memory read updates directly, so {channel} cannot compress "
+                "them: use the built-in identity, or allreduce"
             )
         if sync.staleness:
             raise ConfigurationError(
@@ -60,7 +60,7 @@ class Shared(ServerlessArchitecture):
             )
 
         outer = optimizers.outer
-        if isinstance(outer, InnerOuterPair) or getattr(outer, "whole_layers", False):
+        if isinstance(outer, InnerOuterPair) or OptimizerTraits(outer).whole_layers:
             raise ConfigurationError(
                 f"each rank updates one shard of the {self} model, but {outer} cannot be sharded: "
                 "use allreduce"

@@ -114,8 +114,6 @@ class _TorchOuter:
 class _InPlace(Identity):
     """No compression and no copy: a synchronous all-reduce overwrites the update with the mean."""
 
-    in_place: ClassVar[bool] = True
-
     def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         return _InPlaceState(self, like[:0], key)
 

@@ -20,6 +20,7 @@ from mpiddl.architecture.allreduce import group_size
 from mpiddl.architecture.graphs.standard import Complete
 from mpiddl.architecture.topology import find_topology, is_path
 from mpiddl.errors import ConfigurationError
+from mpiddl.system.traits import ArchitectureTraits
 from mpiddl.variant.spelling import split
 lazy from bench.predictions.table_rows import table_row
 lazy from bench.predictions.translate import algorithm_of, missing_reference
@@ -137,7 +138,7 @@ def _why_invalid(trial: Trial) -> str:
 def _hides_graph(trial: Trial) -> bool:
     """Return whether a graph is complete on these workers, unless it is `complete` or a file."""
     architecture: Any = trial.spec.parsed.architecture
-    graph = str(getattr(architecture, "graph", "complete"))
+    graph = str(ArchitectureTraits(architecture).graph or "complete")
     if is_path(graph) or isinstance(find_topology(graph), Complete):
         return False
     n = trial.workers // group_size(architecture)

@@ -71,7 +71,7 @@ def test_both_barriers_are_needed(monkeypatch, spared):
 @pytest.mark.parametrize(
     ("line", "remedy"),
     [
-        ("bsp / shared / ef+topk:0.1 / whole / sgd:0.1", "use identity, or allreduce"),
+        ("bsp / shared / ef+topk:0.1 / whole / sgd:0.1", "built-in identity"),
         ("ssp:2 / shared / identity / whole / sgd:0.1", "use bsp or local:4"),
         ("bsp / shared / identity / whole / none>lars:0.1", "use allreduce"),
         ("bsp / shared / identity / whole / quasi_global:0.1", "use allreduce"),

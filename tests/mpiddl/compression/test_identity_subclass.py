@@ -44,7 +44,7 @@ def check(text, compressor):
     ("text", "cause"),
     [
         ("asp / pairwise:ring", "lossy"),
-        ("bsp / shared", "Lossy cannot"),
+        ("bsp / shared", "built-in identity"),
         ("bsp / gossip:ring", "gamma"),
         ("bsp / allreduce / identity / whole / one_bit_adam:0.01,warmup=2", "uncompressed warm-up"),
     ],
