@@ -16,6 +16,7 @@ import numpy as np
 from mpiddl.arrays import Array, Purpose, random_stream
 from mpiddl.compression.sparse_entries import SparseEntries
 from mpiddl.registry import ComponentSpec
+from mpiddl.system.traits import CompressorTraits
 
 type Shapes = tuple[tuple[int, ...], ...]
 """Shapes of the layers that a vector is made of, in order."""
@@ -88,6 +89,9 @@ class BaseCompressor(ComponentSpec):
     keeps_scale: ClassVar[bool | None] = None
     keeps_zeros: ClassVar[bool | None] = None
     stalls_under_adam: ClassVar[bool | None] = None
+    # Shortcuts that replace `decode`. They are asked of the codec, so a user's class has none.
+    _decodes_by_index: ClassVar[bool] = False  # `sparse_message`, in sparse.py
+    _decodes_by_blocks: ClassVar[bool] = False  # `_block_decoder`, in blocks.py
 
     @property
     def without_collectives(self) -> Any:
@@ -120,7 +124,7 @@ def declares(part: object, attribute: str, default: bool = False) -> bool:
 
 def keeps_zeros(compressor: object) -> bool:
     """Return whether `compressor` is known to decode every zero as zero."""
-    inner = getattr(compressor, "inner", None)
+    inner = CompressorTraits(compressor).inner
     passes_zeros_on = hasattr(type(compressor), "delegates") and (
         inner is None or keeps_zeros(inner)
     )
@@ -247,7 +251,7 @@ class MayBeSelf:
         return instance if value is None else value
 
 
-def is_sparse(part: object) -> bool:
-    """Return whether a compressor or a channel state has a `sparse_message` for every payload."""
+def is_sparse(state: object) -> bool:
+    """Return whether a channel state has a `sparse_message` for every payload."""
     # The type is asked first, since a wrapper may forward attributes and decode in its own way.
-    return hasattr(type(part), "decodes_by_index") and getattr(part, "decodes_by_index", False)
+    return hasattr(type(state), "decodes_by_index") and getattr(state, "decodes_by_index", False)

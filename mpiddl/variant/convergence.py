@@ -20,8 +20,9 @@ from mpiddl.architecture.allreduce import AllReduce, group_size
 from mpiddl.architecture.dcd import DCD
 from mpiddl.architecture.ecd import ECD
 from mpiddl.architecture.neighbours import GraphArchitecture
+from mpiddl.architecture.parameter_server import ServerArchitecture
 from mpiddl.architecture.scatter import nested_compressors, reduce_mode, uses_scatter
-from mpiddl.arrays import ceil_div
+from mpiddl.arrays import ceil_div, is_builtin
 from mpiddl.compression import Channel, Compressor, MessageKey, Unbiased
 from mpiddl.compression.channels import parse_channel
 from mpiddl.compression.diana import Diana
@@ -32,6 +33,7 @@ from mpiddl.compression.threelc import ThreeLC
 from mpiddl.compression.wrappers import StagedWrapper
 from mpiddl.errors import ConfigurationError
 from mpiddl.event_log import UNBOUNDED_ROUNDS
+from mpiddl.system.traits import ChannelTraits
 from mpiddl.system.validation import ConvergenceWarning, warn_at_users_line
 from mpiddl.variant import Variant
 
@@ -85,9 +87,9 @@ def _risks(variant: Variant, b: int, workers: int, rounds: int) -> list[str]:
     risks = []
 
     # A shard is compressed on its own.
-    if architecture.has_servers and (down := getattr(architecture, "down", "")):
+    if isinstance(architecture, ServerArchitecture):
         b = ceil_div(b, architecture.servers or senders)
-        risks.append(_delay_risk(parse_channel(down), b, "down=diff+int8"))
+        risks.append(_delay_risk(parse_channel(architecture.down), b, "down=diff+int8"))
     elif isinstance(architecture, AllReduce) and isinstance(channel.compressor, QSGD):
         form = reduce_mode(architecture.reduce, architecture.collective)
         if uses_scatter(form, channel.compressor, (), b, np.float32, senders):
@@ -173,7 +175,7 @@ def _single_norm_risk(channel: Channel, b: int, workers: int) -> str:
         return ""
 
     omega = compressor.error_bound(b).omega
-    remedy = _finer(compressor, b, max_error=inf if getattr(channel, "scaled", True) else 1)
+    remedy = _finer(compressor, b, max_error=inf if ChannelTraits(channel).scaled else 1)
     if omega / workers <= MAX_NOISE:
         return _delay_risk(channel, b, remedy)
     return (
@@ -205,7 +207,7 @@ def _delay_risk(channel: Channel, b: int, remedy: str) -> str:
     has_memory = channel.has_residual or channel.has_reference
     if not has_memory or isinstance(channel, Diana | ErrorCompensation):  # these do not scale
         return ""
-    if not getattr(channel, "scaled", True):
+    if not ChannelTraits(channel).scaled:
         return _unscaled_risk(channel, b, remedy)
 
     bound = channel.compressor.error_bound(b)
@@ -238,11 +240,9 @@ def _typical_error(compressor: Compressor, b: int) -> float:
 
     The constants are worst cases: `sign` has delta = 1 / b, yet loses only a third of such a v.
     """
-    parts = nested_compressors(compressor)
-    is_builtin = all(type(part).__module__.startswith("mpiddl.compression") for part in parts)
     worst_error = _worst_error(compressor, b)
     # A user's code is run only on the user's vectors.
-    if not is_builtin or not worst_error or not b:
+    if not all(map(is_builtin, nested_compressors(compressor))) or not worst_error or not b:
         return worst_error
 
     while isinstance(compressor, StagedWrapper):  # its first messages are compressed less

@@ -12,7 +12,7 @@ import torch
 
 from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.arrays import Array
-from mpiddl.compression import Channel, ChannelState, MessageKey
+from mpiddl.compression import Channel, ChannelState, MessageKey, is_uncompressed
 from mpiddl.compression.direct import CompressorState, MemorylessChannel
 from mpiddl.compression.identity import Identity
 from mpiddl.errors import ConfigurationError
@@ -23,6 +23,7 @@ from mpiddl.optim.sgd import SGD
 from mpiddl.runtime.param_writes import is_plain_average
 from mpiddl.synchronization.post_local import PostLocal
 from mpiddl.system.signatures import signature
+from mpiddl.system.traits import ArchitectureTraits, ChannelTraits
 from mpiddl.variant import DEFAULTS, Variant, parse_channel
 from mpiddl.variant.spelling import normalized_parts
 from mpiddl_extras.pytorch.ownership import states_like
@@ -113,8 +114,6 @@ class _TorchOuter:
 class _InPlace(Identity):
     """No compression and no copy: a synchronous all-reduce overwrites the update with the mean."""
 
-    in_place: ClassVar[bool] = True
-
     def open(self, like: Array, key: MessageKey, contractive: bool) -> ChannelState:
         return _InPlaceState(self, like[:0], key)
 
@@ -147,7 +146,7 @@ class Algorithm:
         # Classify what the workers exchange.
         self.blocking_allreduce = isinstance(parsed.architecture, AllReduce) and not sync.staleness
         self.averages_gradients = self.blocking_allreduce and sync.period == 1 and outer is None
-        self.compresses = str(channel) != "identity"
+        self.compresses = not is_uncompressed(channel)
         self.is_like_ddp = self.averages_gradients and not self.compresses  # which keeps no state
         self.has_outer = outer is not None
         self.averages_exactly = outer is None and is_plain_average(parsed)
@@ -160,7 +159,7 @@ class Algorithm:
         if self.averages_gradients:
             channel = _with_feedback_on_gradients(channel)
             self.variant = replace(parsed, channel=channel, optimizers=Optimizers(None, CopyMean()))
-            if getattr(channel, "on_gradients", False) or not channel.has_residual:
+            if ChannelTraits(channel).on_gradients or not channel.has_residual:
                 self.variant_to_check = self.variant
         self.text = f"{sync} / {parsed.architecture} / {channel} / {parsed.schedule}"
 
@@ -200,7 +199,7 @@ class Algorithm:
         """
         variant = self.variant
         outer = variant.optimizers.outer
-        if getattr(variant.channel, "momentum", 0):
+        if ChannelTraits(variant.channel).momentum:
             return str(variant.channel)
         if isinstance(outer, Momentum) and outer.beta and variant.sync.period == 1:
             return f"the outer optimizer {outer}"
@@ -222,7 +221,7 @@ def _parse(text: str) -> Variant:
 
 def _refuse_gradient_corrections(variant: Variant) -> None:
     architecture = variant.architecture
-    if getattr(architecture, "name", "") in ("tracking", "dc_asgd"):
+    if ArchitectureTraits(architecture).name in ("tracking", "dc_asgd"):
         raise ConfigurationError(
             f"{architecture} corrects raw gradients, but here the PyTorch optimizer's updates "
             f"are sent: use gossip, d2 or ps, or pass it to {OTHER_WAYS}"
