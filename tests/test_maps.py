@@ -8,18 +8,10 @@ import pytest
 
 from tests.source_files import PACKAGES, ROOT
 
-WITHOUT_FULL_MAP = (
-    "theory/catalogue",
-    "theory/proof",
-    "theory/testbed",
-    "theory/verify",
-    "bench/verify",
-)
 FOLDERS = sorted(
-    folder
+    path.parent.relative_to(ROOT).as_posix()
     for package in PACKAGES
     for path in (ROOT / package).rglob("__init__.py")
-    if not (folder := path.parent.relative_to(ROOT).as_posix()).startswith(WITHOUT_FULL_MAP)
 )
 
 

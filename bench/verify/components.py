@@ -31,7 +31,7 @@ from mpiddl.optim.rates import Rate
 from mpiddl.optim.sgd import SGD
 from mpiddl.optim.signs import Signs as SignSGD
 from theory.common import choices
-from theory.testbed.recursions import algorithms
+from theory.testbed import algorithms
 from theory.testbed.recursions.compressed import OVERSCALE, skew_noise
 from theory.testbed.trial import Trial
 

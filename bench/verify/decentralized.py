@@ -26,8 +26,8 @@ from mpiddl.compression import Channel
 from mpiddl.optim import Optimizers
 from mpiddl.synchronization import Synchronization
 from theory.common import choices
+from theory.testbed import algorithms
 from theory.testbed.measured import Trajectory
-from theory.testbed.recursions import algorithms
 from theory.testbed.trial import Trial
 
 

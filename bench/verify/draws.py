@@ -12,9 +12,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from theory.testbed import Floats, LeastSquares, Problem
+from theory.testbed import Floats, LeastSquares, Problem, algorithms
 from theory.testbed.draws import Draws
-from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.delayed import arrival_schedules
 from theory.testbed.recursions.events import Ints, activation_order, earlier_rounds
 from theory.testbed.trial import Trial
@@ -86,7 +85,7 @@ class LibraryDraws(Draws):
     def _workers_and_steps(self, seed: int, columns: int) -> list[tuple[int, int]]:
         """Return the library's worker, and its own step, for the recursion's (T, columns) draws."""
         trial = self.trial
-        if isinstance(trial.algorithm, algorithms.StaleViews | algorithms.StaleGossip):
+        if trial.algorithm.by_clocks:
             return [(t % trial.n, t // trial.n) for t in range(trial.T)]
         if isinstance(trial.algorithm, algorithms.Server):
             active = arrival_schedules(trial)[0].worker

@@ -13,8 +13,8 @@ from bench.verify import components, decentralized, pairwise, server, stale_goss
 from bench.verify.caching import with_cached_noise
 from mpiddl.problems import Problem, problem
 from mpiddl.train import Run
+from theory.testbed import algorithms
 from theory.testbed.measured import Trajectory
-from theory.testbed.recursions import algorithms
 from theory.testbed.trial import Trial
 
 

@@ -7,7 +7,7 @@ from bench.verify.runs import build
 from mpiddl.errors import ConfigurationError
 from theory.catalogue import THEOREMS
 from theory.common import choices
-from theory.testbed.recursions import algorithms
+from theory.testbed import algorithms
 from theory.testbed.recursions.options import unknown_choice
 from theory.testbed.trial import Trial
 from theory.verify.suite import TRIALS

@@ -36,8 +36,8 @@ from mpiddl.synchronization.asp import ASP
 from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
+from theory.testbed import algorithms
 from theory.testbed.measured import Trajectory
-from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.events import Arrivals, seeded_arrivals
 from theory.testbed.recursions.views import max_mismatches
 from theory.testbed.trial import Trial

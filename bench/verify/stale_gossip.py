@@ -19,8 +19,8 @@ from mpiddl.schedule.whole import Whole
 from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
+from theory.testbed import algorithms
 from theory.testbed.measured import Trajectory
-from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.events import earlier_rounds
 from theory.testbed.stale_gossip import versions, weights_of_matrix
 from theory.testbed.trial import Trial

@@ -29,8 +29,8 @@ from mpiddl.synchronization.post_local import PostLocal
 from mpiddl.synchronization.ssp import SSP
 from mpiddl.train import Run
 from mpiddl.variant import Variant
+from theory.testbed import algorithms
 from theory.testbed.measured import Trajectory
-from theory.testbed.recursions import algorithms
 from theory.testbed.trial import Trial
 
 

@@ -23,8 +23,8 @@ from theory.catalogue.asynchronous import THEOREM, convex, nonconvex
 from theory.common.choices import ISOTROPIC, NONCONVEX
 from theory.common.evaluation import CompiledExpression
 from theory.curves.weights import gradient_weights
+from theory.testbed import algorithms
 from theory.testbed.measured import Trajectory
-from theory.testbed.recursions import algorithms
 from theory.testbed.trial import Trial
 from theory.testbed.weights import GradientWeights, WeightedProblem
 from theory.theorem import Theorem

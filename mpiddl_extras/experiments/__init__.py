@@ -36,7 +36,7 @@ from mpiddl.variant import Variant
 from mpiddl_extras.experiments.judge import Subject, check_bound
 lazy from theory.catalogue import THEOREMS
 lazy from theory.testbed import Quadratic
-lazy from theory.testbed.recursions.delayed import second_moments
+lazy from theory.testbed.exact.delays import second_moments
 lazy from theory.theorem import Theorem
 
 DEFAULT_WORKERS = 8

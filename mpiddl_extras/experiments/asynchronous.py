@@ -1,6 +1,6 @@
 """Stale gradients add exactly the predicted error: more than BSP, and within the ASGD bound.
 
-Theorem     for a server that applies one gradient per step, theory.testbed.recursions.delayed gives
+Theorem     for a server that applies one gradient per step, theory.testbed.exact.delays gives
             the exact second moments on quadratics for any order of pulls and pushes; asgd-nonconvex
             bounds the mean of |grad f(x_t)|^2 by the maximum delay, the mean delay and the
             concurrency
@@ -71,9 +71,7 @@ class DelayNoise(Claim):
     workers: int = 3
     scale: float = 1.0
 
-    subject = Subject(
-        "ASP error matches the exact delay analysis", "theory.testbed.recursions.delayed"
-    )
+    subject = Subject("ASP error matches the exact delay analysis", "theory.testbed.exact.delays")
 
     def jobs(self, budget: ClaimBudget) -> list[Job]:
         """Return one run per seed, with random compute times."""

@@ -4,7 +4,7 @@ Formula     a round ends after n - b pushes, and the server replies to them in s
             round ends when the last worker to get a reply has computed and pushed its gradient:
                 time per round = t + c' (n - b) + c,
             where t, c and c' are the times of a gradient, a push and a reply. The error is that of
-            n - b workers without delay, which theory.testbed.recursions.delayed gives exactly
+            n - b workers without delay, which theory.testbed.exact.delays gives exactly
 Problem     f = |x|^2 / 2 with additive noise, started at the minimum. The last worker is `SLOWDOWN`
             times slower, so its pushes arrive after their rounds have ended
 Measured    simulated time per round relative to the formula; the mean of |x_t|^2 after a burn-in,
@@ -56,7 +56,7 @@ class BackupWorkers(Claim):
 
     subject = Subject(
         "a backup worker hides a straggler, at the variance of n - 1 workers",
-        "critical path; theory.testbed.recursions.delayed",
+        "critical path; theory.testbed.exact.delays",
     )
 
     def jobs(self, budget: ClaimBudget) -> list[Job]:

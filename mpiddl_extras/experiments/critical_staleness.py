@@ -2,7 +2,7 @@
 
 Theorem     asgd-nonconvex with variance sigma2 / n and constant delay s. The largest s at which the
             bound applies and is within 25% of its value at s = 0 must add at most 25% measured
-            error. theory.testbed.recursions.delayed gives the exact error, hence the critical s to
+            error. theory.testbed.exact.delays gives the exact error, hence the critical s to
             one grid step
 Problem     f = |x|^2 / 2 with additive noise, started at the minimum; each all-reduce is applied s
             rounds late (Pipe-SGD: ssp:s / allreduce). The step size is the one that bsp-nonconvex

@@ -2,7 +2,7 @@
 
 Theorem     bsp-sc-const, attained on f = |x|^2 / 2: E|x - x*|^2 tends to
             gam sigma2 / (n (2 - gam)). Local steps and gossip do not change the average model, and
-            theory.testbed.recursions.delayed covers constant delays. Other delays change the
+            theory.testbed.exact.delays covers constant delays. Other delays change the
             constant but not the 1/n rate: each push has weight 1/n, so a delay of n pushes is one
             round
 Measured    in each of the twelve cells, the log-log slope against n of the mean of |x - x*|^2 after

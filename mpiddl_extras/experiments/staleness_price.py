@@ -1,6 +1,6 @@
 """A delay of s rounds increases the stationary error by an exactly known amount.
 
-Theorem     theory.testbed.recursions.delayed: the second moments of x_{t+1} = x_t - gam mean_i
+Theorem     theory.testbed.exact.delays: the second moments of x_{t+1} = x_t - gam mean_i
             g_i(x_{t-s}) on quadratics. They grow with s and diverge at gam L = 2 sin(pi / (4 s +
             2))
 Problem     f = |x|^2 / 2 with additive noise, started at the minimum; each all-reduce is applied s
@@ -40,7 +40,7 @@ class StalenessPrice(Claim):
     claimed: tuple[int, ...] = STALENESS
 
     subject = Subject(
-        "the error at staleness s matches the exact analysis", "theory.testbed.recursions.delayed"
+        "the error at staleness s matches the exact analysis", "theory.testbed.exact.delays"
     )
 
     def jobs(self, budget: ClaimBudget) -> list[Job]:

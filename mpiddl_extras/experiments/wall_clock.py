@@ -1,7 +1,7 @@
 """Less communication costs more steps; theory predicts the fastest H, delta and s.
 
 Theorem     exact errors per round (exact/curvature.py for H local steps,
-            exact/masks.py for density delta, theory.testbed.recursions.delayed for
+            exact/masks.py for density delta, theory.testbed.exact.delays for
             staleness s), combined with the round times of theory.communication.cost; and
             theory.rates.tradeoffs, which derives a closed-form choice from the bounds
 Problem     f = |x|^2 / 2 with noise, started far from the minimum. For H, heterogeneous curvature

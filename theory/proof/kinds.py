@@ -11,22 +11,7 @@ from dataclasses import fields
 from enum import Enum
 
 from theory.common import choices
-from theory.testbed.recursions.algorithms import (
-    D2,
-    DCD,
-    Choco,
-    DoubleSqueeze,
-    ElasticAveraging,
-    GradientTracking,
-    MeanGradient,
-    Pairwise,
-    PushSum,
-    Server,
-    SSPRounds,
-    StaleGossip,
-    StaleViews,
-    Synchronous,
-)
+from theory.testbed import algorithms
 from theory.testbed.trial import Trial
 
 
@@ -68,10 +53,16 @@ WHOLE_OBJECTIVE = GENERAL - {SettingKind.WEIGHTED}
 FRESH_NOISE = WITH_GRADIENTS - {SettingKind.FROZEN_NOISE}
 INDEPENDENT_WORKERS = WITH_GRADIENTS - {SettingKind.SHARED_NOISE}
 
-_SYNCHRONOUS = {Synchronous, MeanGradient, DoubleSqueeze, ElasticAveraging, PushSum}
-_SYNCHRONOUS |= {Choco, DCD, D2, GradientTracking}
-_KNOWN_FIELDS = """theorem problem options n T lr algorithm seeds draws noise as_implemented H warmup
-topology gossip initialization step_offset momentum optimizer clip compressor k masks
+_SYNCHRONOUS = {
+    algorithms.Synchronous,
+    algorithms.MeanGradient,
+    algorithms.DoubleSqueeze,
+    algorithms.ElasticAveraging,
+    algorithms.PushSum,
+}
+_SYNCHRONOUS |= {algorithms.Choco, algorithms.DCD, algorithms.D2, algorithms.GradientTracking}
+_KNOWN_FIELDS = """theorem problem options n T lr algorithm seeds draws noise as_implemented H
+warmup topology gossip initialization step_offset momentum optimizer clip compressor k masks
 residual_weight delay staleness speeds""".split()
 CORRELATED_NOISE = {"shared": SettingKind.SHARED_NOISE, "frozen": SettingKind.FROZEN_NOISE}
 
@@ -93,14 +84,14 @@ def kind_of(trial: Trial, identical: bool) -> SettingKind | None:
         return None
 
     match trial.algorithm:
-        case Pairwise() if trial.speeds == Trial.speeds and not trial.as_implemented:
+        case algorithms.Pairwise() if trial.speeds == Trial.speeds and not trial.as_implemented:
             return SettingKind.PAIRWISE
-        case StaleGossip():
+        case algorithms.StaleGossip():
             return SettingKind.WEIGHTED_IID if identical else SettingKind.WEIGHTED
-        case SSPRounds():
+        case algorithms.SSPRounds():
             return SettingKind.SSP_ROUNDS
-        case Server():
+        case algorithms.Server():
             return SettingKind.SERVER
-        case StaleViews():
+        case algorithms.StaleViews():
             return SettingKind.STALE_VIEWS
     return None

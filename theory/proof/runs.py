@@ -16,18 +16,9 @@ from numpy.typing import NDArray
 
 from theory.proof.facts import ProofError
 from theory.testbed import Problem
-from theory.testbed.graph_constants import (
-    graph_and_consensus_step,
-    mixing_matrices,
-    perron_vector,
-)
+from theory.testbed.algorithms import DCD, Choco, Pairwise, SSPRounds
+from theory.testbed.graph_constants import graph_and_consensus_step, mixing_matrices, perron_vector
 from theory.testbed.measured import Trajectory
-from theory.testbed.recursions.algorithms import (
-    DCD,
-    Choco,
-    Pairwise,
-    SSPRounds,
-)
 from theory.testbed.recursions.delayed import arrival_schedules
 from theory.testbed.recursions.events import Delays
 from theory.testbed.recursions.servers import visible_updates
@@ -291,7 +282,8 @@ class SimulatedRun:
     def window(self, u: Array, length: int) -> Array:
         """Return the values since the read, with leading zeros up to `length` terms."""
         ago = np.arange(length, 0, -1)[:, None]
-        return np.where((ago <= self.delays)[..., None, None], u[(self.t - ago) % len(u)], 0)
+        is_since_read = (ago <= self.delays)[..., None, None]
+        return np.asarray(np.where(is_since_read, u[(self.t - ago) % len(u)], 0))
 
     def window_sum(self, u: Array) -> Array:
         """Return the sum of the values since the read."""

@@ -46,9 +46,7 @@ from theory.symbols import (
     tau,
     w,
 )
-from theory.testbed.recursions.algorithms import (
-    ElasticAveraging,
-)
+from theory.testbed.algorithms import ElasticAveraging
 from theory.theorem import Theorem
 lazy from theory.communication import cost
 

@@ -1,6 +1,12 @@
 """Test problems with exactly known constants, and the algorithms that run on them.
 
-`recursions` has the update rules, `trial` the settings of a run, and `exact` its exact moments.
+base, synthetic                        the problems' interface, and those with additive noise
+heterogeneous, least_squares           unequal Hessians, and sampled rows
+trial, algorithms, draws               the settings of a run, its algorithm, and its random numbers
+recursions, measured                   the update rules, and what a run records
+exact                                  the moments of linear recursions, without sampling
+graph_constants, compressor_constants  what a theorem needs to know of a graph or a compressor
+weights, stale_gossip                  the weights of asynchronous gradients, and one arrival order
 
 `theory.common.choices` describes the quadratics and the nonconvex problem. The others are
 

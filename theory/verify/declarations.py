@@ -35,9 +35,7 @@ from theory.proof.kinds import CORRELATED_NOISE, SettingKind, kind_of
 from theory.proof.runs import Array, SimulatedRun, deviation
 from theory.proof.setting import SGD, ProofSetting, SymbolDef, gap_at
 from theory.statement import Assumption
-from theory.testbed.recursions.algorithms import (
-    PushSum,
-)
+from theory.testbed.algorithms import PushSum
 from theory.verify.check import run_derivation
 from theory.verify.uneven_runs import uneven_runs
 from theory.verify.witness import generic_runs

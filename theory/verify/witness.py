@@ -25,9 +25,7 @@ from theory.proof.runs import SimulatedRun, deviation, sq_norm
 from theory.proof.setting import ProofSetting, Value
 from theory.symbols import MEANING, workers, zeta2_star
 from theory.testbed import Floats, Problem, Synthetic
-from theory.testbed.recursions.algorithms import (
-    Pairwise,
-)
+from theory.testbed.algorithms import Pairwise
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 from theory.testbed.weights import WeightedProblem

@@ -37,8 +37,8 @@ from mpiddl.train import Run
 from mpiddl.variant import Variant
 from tests.bench.verify.simulated_trials import SPECS, failed, first, library_result
 from tests.launcher import environment
+from theory.testbed import algorithms
 from theory.testbed.measured import CheckResult, Trajectory
-from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.simulate import RECURSIONS
 from theory.verify.report import TrialResult
 from theory.verify.suite import TRIALS

@@ -13,7 +13,7 @@ from bench.verify.selection import library_trials, shortened
 from mpiddl.architecture.server_update import AsyncServer
 from mpiddl.errors import ConfigurationError
 from tests.bench.verify.simulated_trials import failed, first, library_result
-from theory.testbed.recursions import algorithms
+from theory.testbed import algorithms
 from theory.testbed.recursions.events import SPEED_MODELS
 
 SPECS = {

@@ -11,7 +11,7 @@ from theory.common.algebra import canonical, factor_positive, is_zero, over_gene
 from theory.common.positivity import Domain
 from theory.proof.forms import cancel_factors
 from theory.symbols import symbol
-from theory.testbed.recursions.affine import affine_scan
+from theory.testbed.exact.affine import affine_scan
 
 gam, L, lam = map(symbol, ("gam", "L", "lam"))
 LEAVES = (gam, L, lam, 1 - gam * L, sp.sqrt(1 - lam), sp.sqrt(L), sp.Rational(2, 3), sp.Integer(-2))

@@ -8,7 +8,7 @@ import pytest
 from tests.theory.trial_checks import all_runs, broken, perturbation, squares
 from theory.catalogue import THEOREMS
 from theory.communication.mixing import NU_FORMULAS, edges, measured_nu, nu
-from theory.testbed.recursions import algorithms
+from theory.testbed import algorithms
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 

@@ -16,8 +16,8 @@ from theory.curves.algorithm import Algorithm, Channel, Optimizer
 from theory.curves.draws import Draws
 from theory.curves.orders import ArrivalOrder
 from theory.curves.recursion import iterate
+from theory.testbed import algorithms
 from theory.testbed.graph_constants import push_sum_matrix
-from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.compressed import compressor_draws
 from theory.testbed.recursions.delayed import arrival_schedules
 from theory.testbed.recursions.simulate import gradient_draws, simulate

@@ -14,7 +14,7 @@ from theory.proof import lyapunov
 from theory.proof.derivation import Proof, ProofError
 from theory.proof.lyapunov import root_moduli, roots_move_outwards, stability_limit
 from theory.symbols import symbol
-from theory.testbed.recursions.delayed import STABILITY_LIMIT
+from theory.testbed.exact.stability import STABILITY_LIMIT
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 from theory.verify.check import check

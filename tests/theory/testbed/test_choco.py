@@ -7,8 +7,8 @@ import pytest
 
 from theory.catalogue import THEOREMS
 from theory.symbols import symbol
+from theory.testbed import algorithms
 from theory.testbed.graph_constants import best_consensus_step, compressed_gossip_constants
-from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 from theory.verify.check import check

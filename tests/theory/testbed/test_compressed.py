@@ -14,10 +14,11 @@ from theory.proof.derivation import Proof, ProofError
 from theory.proof.forms import Inequality, Scalar, Vector, inner
 from theory.proof.lyapunov import define_lyapunov
 from theory.symbols import symbol
+from theory.testbed import algorithms
 from theory.testbed.compressor_constants import empirical_delta, error_constants
 from theory.testbed.exact.moments import has_exact_moments, moments
-from theory.testbed.recursions import algorithms
-from theory.testbed.recursions.compressed import OVERSCALE, compress, second_moments
+from theory.testbed.exact.noise import random_k_moments
+from theory.testbed.recursions.compressed import OVERSCALE, compress
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import NegativeControl, Trial
 from theory.theorem import Theorem
@@ -64,7 +65,7 @@ def test_exact_randk_moments_match_simulation(masks: str) -> None:
     trial = replace(RANDK, masks=masks, seeds=400)
     assert has_exact_moments(trial)
     squares = simulate(trial).virtual_iterates ** 2
-    exact = second_moments(trial, trial.oracle())
+    exact = random_k_moments(trial, trial.oracle())
     error = squares.std(axis=0) / np.sqrt(trial.seeds)
     assert np.all(np.abs(squares.mean(axis=0) - exact) <= 5 * error + 1e-12)
     assert moments(trial).perturbation.max() == 0

@@ -9,15 +9,15 @@ import pytest
 from tests.theory.trial_checks import all_runs, broken, checks, perturbation, squares
 from theory.catalogue import THEOREMS
 from theory.symbols import symbol
+from theory.testbed import algorithms
+from theory.testbed.exact.delays import largest_delay, worst_case_durations
 from theory.testbed.exact.moments import moments
-from theory.testbed.recursions import algorithms
-from theory.testbed.recursions.delayed import STABILITY_LIMIT, arrival_schedules
+from theory.testbed.exact.stability import STABILITY_LIMIT
+from theory.testbed.recursions.delayed import arrival_schedules
 from theory.testbed.recursions.events import (
     SPEED_MODELS,
     Delays,
-    largest_delay,
     simulate_arrivals,
-    worst_case_durations,
 )
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
@@ -183,8 +183,10 @@ def test_understated_delays_diverge_and_are_detected() -> None:
     real = replace(claimed, n=21)
     found = checks(claimed, simulate(real))
     assert not found["derived"].ok
-    assert found["max_delay"].value == pytest.approx(19, abs=1e-3)
     assert found["bound"].value > 1e14
+
+    stable = checks(replace(claimed, lr=0.01), simulate(replace(real, lr=0.01)))
+    assert stable["max_delay"].value == pytest.approx(19, abs=1e-3)
 
 
 @pytest.mark.slow

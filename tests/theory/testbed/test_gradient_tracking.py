@@ -11,8 +11,8 @@ from theory.common.positivity import Domain
 from theory.proof.derivation import Proof, ProofError
 from theory.proof.roots import jury_criterion, stability_margins
 from theory.symbols import symbol
-from theory.testbed.recursions import algorithms
-from theory.testbed.recursions.decentralized import d2_spectral_radius
+from theory.testbed import algorithms
+from theory.testbed.exact.stability import d2_spectral_radius
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import NOISELESS_SPECTRUM, Trial
 from theory.verify.check import check

@@ -5,13 +5,13 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from theory.testbed import algorithms
 from theory.testbed.graph_constants import (
     perron_vector,
     push_sum_constants,
     push_sum_matrix,
     push_sum_rate,
 )
-from theory.testbed.recursions import algorithms
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.trial import Trial
 

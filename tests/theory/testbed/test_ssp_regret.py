@@ -10,7 +10,7 @@ from tests.theory.trial_checks import all_runs, checks
 from theory.catalogue import THEOREMS
 from theory.catalogue.others.ssp_regret import M, N
 from theory.symbols import symbol
-from theory.testbed.recursions import algorithms
+from theory.testbed import algorithms
 from theory.testbed.recursions.events import SPEED_MODELS
 from theory.testbed.recursions.simulate import simulate
 from theory.testbed.recursions.views import (

@@ -7,10 +7,11 @@ import pytest
 
 from tests.theory.trial_checks import broken, checks
 from theory.catalogue import THEOREMS
-from theory.testbed.recursions import algorithms
+from theory.testbed import algorithms
 from theory.testbed.recursions.compressed import compress
 from theory.testbed.recursions.simulate import RECURSIONS, gradient_draws, simulate
 from theory.testbed.trial import Trial
+from theory.verify.stages import evaluate
 from theory.verify.suite import TRIALS
 
 LOCAL = Trial("local-sgd-nonconvex", "nc", 8, 120, 0.05, {"zeta2": 0.5}, H=4)
@@ -102,7 +103,9 @@ def test_replica_drift_is_detected_under_bsp() -> None:
 def test_a_line_without_a_value_fails() -> None:
     run = simulate(SAMPLED)
     assert not broken(SAMPLED, run)
-    assert "noise_at_minimum" in broken(SAMPLED, replace(run, draws=None))
+    _, check = evaluate(SAMPLED, only=["noise_at_minimum"], trajectory=replace(run, draws=None))
+    assert not check.ok
+    assert "no value" in check.detail
 
 
 def test_an_option_that_the_algorithm_lacks_is_refused() -> None:

@@ -13,7 +13,7 @@ from theory.proof.forms import Scalar, Vector
 from theory.proof.kinds import SettingKind, kind_of
 from theory.proof.setting import SGD, TOP_K
 from theory.statement import Assumption
-from theory.testbed.recursions import algorithms
+from theory.testbed import algorithms
 from theory.testbed.trial import Trial
 from theory.verify.check import check, run_derivation
 from theory.verify.declarations import declaration_failures

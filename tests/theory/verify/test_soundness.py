@@ -279,7 +279,7 @@ def test_only_the_kernel_touches_its_private_state():
         if re.search(r"(?<!self)\._(facts|abbreviate)\b", text)
     }
     writers = {"derivation", "rules", "lyapunov", "gains", "roots"}
-    readers = {"basis", "boundary", "check", "declarations", "divisions", "notation", "soundness"}
+    readers = {"basis", "boundary", "check", "declarations", "divisions", "legend", "soundness"}
     readers.add("stages")
     assert touching == writers | readers
 

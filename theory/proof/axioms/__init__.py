@@ -11,7 +11,14 @@ deviation from that mean. `settings` has the kinds of recursion in which it hold
 (`theory.proof.kinds`); the checker refuses it in any other.
 
 An axiom is followed by its side condition, which says what its arguments must be in the algorithm
-(`theory.proof.evaluator`).
+(`theory.proof.evaluator`). `base` defines both.
+
+geometry, norms              inner products and norms
+functions, sampling          smooth and convex functions, and finite sums of them
+workers, compressors, signs  noise, heterogeneity, compression and signSGD
+neighbours, pairwise         gossip and push-sum, and random pairs
+delays, regret, stability    stale gradients, SSP's views, and roots of linear recursions
+weights, turns               gradients with unequal weights, and workers with uneven turns
 """
 
 from theory.proof.axioms import (  # noqa: F401 - each registers its axioms

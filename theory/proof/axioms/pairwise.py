@@ -18,9 +18,7 @@ from theory.proof.kinds import SettingKind
 from theory.proof.runs import Array, deviation, mean, next_step
 from theory.statement import Assumption, Status
 from theory.symbols import n, nu
-from theory.testbed.recursions.algorithms import (
-    Pairwise,
-)
+from theory.testbed.algorithms import Pairwise
 
 
 @axiom(

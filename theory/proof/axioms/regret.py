@@ -15,18 +15,8 @@ from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
 from theory.proof.kinds import GENERAL, SettingKind
 from theory.proof.runs import Array
 from theory.statement import Assumption, Status
-from theory.symbols import (
-    G2,
-    T,
-    distance_bound,
-    k,
-    s,
-    t,
-    workers,
-)
-from theory.testbed.recursions.algorithms import (
-    StaleViews,
-)
+from theory.symbols import G2, T, distance_bound, k, s, t, workers
+from theory.testbed.algorithms import StaleViews
 
 
 @axiom(Status.ASSUMED, "assumption on Fd", Assumption.BOUNDED_DISTANCE, settings=GENERAL)

@@ -10,12 +10,7 @@ from theory.proof.forms import ONE, Form, Scalar, Vector, inner, norm2
 from theory.proof.kinds import IN_LOCKSTEP, WITH_GRADIENTS, SettingKind
 from theory.proof.runs import Array, dot, mean, next_step, sq_norm
 from theory.statement import Assumption, Status
-from theory.symbols import (
-    L_sum,
-    gam,
-    n,
-    sigma_l1,
-)
+from theory.symbols import L_sum, gam, n, sigma_l1
 
 
 @axiom(

@@ -11,19 +11,7 @@ from theory.proof.forms import ONE, Form, Scalar, Vector, norm2
 from theory.proof.kinds import WITH_WEIGHTS
 from theory.proof.runs import next_step, sq_norm
 from theory.statement import Assumption, Status
-from theory.symbols import (
-    Cw,
-    Dw,
-    Gmax2,
-    L,
-    Rw,
-    gam,
-    pi1,
-    pi2,
-    pi_t,
-    workers,
-    zeta2_max,
-)
+from theory.symbols import Cw, Dw, Gmax2, L, Rw, gam, pi1, pi2, pi_t, workers, zeta2_max
 
 
 @axiom(

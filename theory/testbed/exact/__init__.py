@@ -1,1 +1,7 @@
-"""Exact moments and noise floors, against which the bounds are compared."""
+"""Exact results, against which the bounds are compared.
+
+moments        the second moments of a linear recursion
+noise, delays  those with multiplicative noise and with delays
+stability      the largest stable step sizes
+affine         affine recursions, solved for all steps at once
+"""

@@ -23,8 +23,7 @@ In a coordinate of curvature a, the pair (x, m) has mean u and covariance C with
 
 where b = (-gam, 1). The distance to v = x - eta mom m is eta mom |m|.
 
-Moments for parameter servers are in `theory.testbed.recursions.delayed`, for least squares in
-`theory.testbed.exact.noise`, and for random-k in `theory.testbed.recursions.compressed`.
+Moments for parameter servers are in `delays`, and for least squares and random-k in `noise`.
 """
 
 from collections.abc import Mapping
@@ -38,14 +37,11 @@ from theory.common.weighted_mean import running_weighted_mean
 from theory.communication.mixing import TIME_VARYING, mixing_matrix, period_matrices
 from theory.statement import Measure
 from theory.testbed import Floats, LeastSquares, Quadratic
-from theory.testbed.exact.noise import second_moments
-from theory.testbed.recursions import compressed, delayed
-from theory.testbed.recursions.affine import affine_scan
-from theory.testbed.recursions.algorithms import (
-    Server,
-    StaleViews,
-    Synchronous,
-)
+from theory.testbed.algorithms import Server, StaleViews, Synchronous
+from theory.testbed.exact import delays
+from theory.testbed.exact.affine import affine_scan
+from theory.testbed.exact.noise import random_k_moments, second_moments
+from theory.testbed.recursions import delayed
 from theory.testbed.trial import Trial
 
 
@@ -153,7 +149,7 @@ def moments(trial: Trial) -> ExactMoments:
     if trial.staleness is not None:
         return _server_moments(trial, oracle)
     if _is_sync_stateless_randk(trial):
-        squares = compressed.second_moments(trial, oracle)
+        squares = random_k_moments(trial, oracle)
         return _from_squares(squares, np.zeros(trial.T + 1), oracle)
     if trial.momentum:
         return _from_squares(*momentum_second_moments(trial, oracle), oracle)
@@ -190,7 +186,7 @@ def _periodic_mixing_moments(trial: Trial, oracle: Quadratic) -> ExactMoments:
 def _server_moments(trial: Trial, oracle: Quadratic) -> ExactMoments:
     """Moments of a server's model under the first seed's schedule, with E|x_t - y_t|^2."""
     arrivals = delayed.arrival_schedules(replace(trial, seeds=1))[0]
-    squares, delay_error2 = delayed.second_moments(arrivals.read, trial.step_sizes(), oracle)
+    squares, delay_error2 = delays.second_moments(arrivals.read, trial.step_sizes(), oracle)
     exact = _from_squares(squares, delay_error2.sum(axis=1), oracle)
     return replace(exact, read_gradient2=exact.gradient2[arrivals.read])
 

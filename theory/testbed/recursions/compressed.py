@@ -4,14 +4,6 @@ direct      c_i = C(g_i)                                          x <- x - gam m
 difference  c_i = h_i + C(g_i - h_i), h_i <- h_i + a C(g_i - h_i) x <- x - gam mean c_i
             from h_i = 0, with a = 1 (EF21) or a = 1 / (1 + omega) (DIANA)
 
-`second_moments` gives the exact moments of `direct` with random-k on quadratics with curvature a
-and linear terms s_i. Each entry is sent with probability k/d and scaled by d/k, so with
-omega = d/k - 1, in each coordinate,
-
-    E x'^2 = (1 - gam a)^2 E x^2 + gam^2 sigma2/(n d) + gam^2 omega V,
-    V = (1/n) (a^2 E x^2 + (1/n) sum_i s_i^2 + sigma2/d)   if every worker draws its own entries,
-    V = a^2 E x^2 + sigma2/(n d)                           if all draw the same; sum_i s_i = 0.
-
 Two further update rules and a noise model serve the sign and clipping theorems:
 
 signs    step along the signs; a zero counts as +1 at even t and as -1 at odd t
@@ -26,10 +18,9 @@ from numpy.typing import NDArray
 
 from theory.common import choices
 from theory.communication.basic_compressors import qsgd, random_k, scaled_sign, top_k_mask
-from theory.testbed import Floats, Problem, Quadratic
+from theory.testbed import Floats, Problem
+from theory.testbed.algorithms import MeanGradient
 from theory.testbed.measured import Trajectory
-from theory.testbed.recursions.affine import affine_scan
-from theory.testbed.recursions.algorithms import MeanGradient
 lazy from theory.testbed.trial import Trial
 
 _SKEW_THRESHOLD = 0.25  # skewed noise is positive where standard normal noise exceeds this
@@ -113,19 +104,3 @@ def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
         direction = update_direction(trial.optimizer, trial.clip, decoded[:, t].mean(axis=1), t)
         iterates[:, t + 1] = iterates[:, t] - step_sizes[t] * direction
     return Trajectory(queries, g, iterates, decompressed=decoded, inputs=inputs)
-
-
-def second_moments(trial: Trial, oracle: Quadratic) -> Floats:
-    """Return E x_t^2 by coordinate, (T + 1, d), for random-k without error feedback."""
-    n = trial.n
-    d = oracle.d
-    a = oracle.a
-    omega = d / trial.k - 1
-    gam = trial.step_sizes()[:, None]
-    noise = oracle.sigma2 / d
-    shared = trial.masks == "shared"
-    heterogeneity = 0.0 if shared else (oracle.s**2).mean(axis=0) / n
-
-    factors = (1 - gam * a) ** 2 + omega * (gam * a) ** 2 / (1 if shared else n)
-    added = gam**2 * (noise / n + omega * (heterogeneity + noise / n))
-    return affine_scan(oracle.x0**2, factors, added)

@@ -16,14 +16,7 @@ tracking  Y_0 = G_0,   X_{t+1} = W (X_t - gam Y_t),   Y_{t+1} = W Y_t + G_{t+1} 
 
 In both, the mean model moves by -gam times the mean gradient: the D2 updates telescope, and
 tracking maintains mean Y = mean G. At a fixed point X = W X and the mean gradient is 0, so all
-models equal x* for any heterogeneity. On a quadratic with curvature a, with c = gam a and an
-eigenvalue l of W, the characteristic equation of D2 is
-
-    z^2 - l (2 - c) z + l (1 - c) = 0.
-
-For 0 < c < 2 its roots are inside the unit circle if and only if l > -1/(3 - 2 c), which tends to
--1/3 for small step sizes (see `stability_margins`). The mean, l = 1, has the roots 1 - c and 1; the
-first step eliminates the latter.
+models equal x* for any heterogeneity.
 
 Push-sum iterates x <- P x and w <- P w, with w_0 = 1 and a column-stochastic P, and workers use
 z = x / w. Both sum x and sum w = n are invariant. With xbar = (1/n) sum x, the deviation
@@ -45,10 +38,10 @@ from numpy.typing import NDArray
 
 from theory.communication.mixing import mixing_matrix
 from theory.testbed import Problem
+from theory.testbed.algorithms import Choco, GradientTracking
 from theory.testbed.graph_constants import graph_and_consensus_step, push_sum_matrix
 from theory.testbed.measured import Trajectory
 from theory.testbed.recursions import synchronous
-from theory.testbed.recursions.algorithms import Choco, GradientTracking
 from theory.testbed.recursions.compressed import compress, compressor_draws
 from theory.testbed.trial import Trial
 
@@ -108,11 +101,6 @@ def run_compressed_gossip(trial: Trial, oracle: Problem, xi: NDArray[Any]) -> Tr
         return Trajectory(queries, g, virtual, decompressed=decompressed, inputs=inputs)
     e = np.concatenate((np.zeros_like(errors[:, :1]), errors), axis=1)
     return Trajectory(queries, g, virtual, e, inputs=inputs)
-
-
-def d2_spectral_radius(eigenvalue: float, step: float) -> float:
-    """Return the largest modulus of D2's characteristic roots for gam a = `step`."""
-    return float(np.abs(np.roots([1, -eigenvalue * (2 - step), eigenvalue * (1 - step)])).max())
 
 
 def run_tracking(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:

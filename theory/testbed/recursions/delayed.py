@@ -1,34 +1,14 @@
-"""Asynchronous SGD with one gradient per step: x_{t+1} = x_t - gam C(g(x_{t - tau_t})).
-
-`run` simulates a trial. `second_moments` gives the exact moments on quadratics without compression,
-where coordinates decouple. For curvature a,
-
-    x_{t+1} = x_t - gam (a x_{read_t} + xi_t),    x_t = m_t - gam sum_{s<t} K_{t,s} xi_s,
-    m_{t+1} = m_t - gam a m_{read_t},             K_{t+1,.} = K_{t,.} - gam a K_{read_t,.} + e_t.
-
-Here read_t = t - tau_t is the step whose model was read, m the mean of x, K its response to the
-noise xi, and e_t a unit vector. The gradient is taken at y_t = x_{read_t}.
-"""
+"""Asynchronous SGD with one gradient per step: x_{t+1} = x_t - gam C(g(x_{t - tau_t}))."""
 
 from dataclasses import replace
-from typing import NamedTuple
 
 import numpy as np
-import sympy as sp
 
-from theory.symbols import L, tau
-from theory.testbed import Floats, Problem, Quadratic
+from theory.testbed import Floats, Problem
 from theory.testbed.measured import Trajectory
 from theory.testbed.recursions.compressed import compress, compressor_draws
-from theory.testbed.recursions.events import Arrivals, Ints, seeded_arrivals
+from theory.testbed.recursions.events import Arrivals, seeded_arrivals
 from theory.testbed.trial import Trial
-
-STABILITY_LIMIT = 2 * sp.sin(sp.pi / (2 * (2 * tau + 1))) / L
-"""The largest stable step size on quadratics with a constant delay tau.
-
-x_{t+1} = x_t - gam L x_{t-tau} has the modes z^t, z^(tau+1) - z^tau + gam L = 0; the first of them
-to leave the unit circle is z = exp(i pi / (2 tau + 1)), where |z - 1| = gam L.
-"""
 
 
 def arrival_schedules(trial: Trial) -> list[Arrivals]:
@@ -78,53 +58,3 @@ def run(trial: Trial, oracle: Problem, xi: Floats) -> Trajectory:
     if trial.compressor != "identity" and trial.residual_weight:
         return Trajectory(y, g, x - residual_sum, residual_sum[:, :, None], delays=delays)
     return Trajectory(y, g, x, decompressed=decoded, delays=delays)
-
-
-class SecondMoments(NamedTuple):
-    """E x_t^2 and E (x_t - y_t)^2 by coordinate, (T + 1, d) and (T, d)."""
-
-    squares: Floats
-    delay_error2: Floats
-
-
-def second_moments(read: Ints, step_sizes: Floats, oracle: Quadratic) -> SecondMoments:
-    """Return the exact moments of one schedule, read (T,) and steps (T,), on a quadratic."""
-    squares = np.empty((read.size + 1, oracle.d))
-    delay_error2 = np.empty((read.size, oracle.d))
-    for a, x0 in np.unique(np.column_stack((oracle.a, oracle.x0)), axis=0).tolist():
-        columns = (oracle.a == a) & (oracle.x0 == x0)
-        found = _coordinate_moments(read, step_sizes, a, x0, oracle.sigma2 / oracle.d)
-        squares[:, columns], delay_error2[:, columns] = (part[:, None] for part in found)
-    return SecondMoments(squares, delay_error2)
-
-
-def _coordinate_moments(
-    read: Ints, step_sizes: Floats, a: float, x0: float, variance: float
-) -> tuple[Floats, Floats]:
-    """Return E x_t^2 (T + 1,) and E (x_t - y_t)^2 (T,) of one coordinate."""
-    last_use = {int(r): t for t, r in enumerate(read)}  # last use of each row of K
-    m = np.empty(read.size + 1)
-    k = {0: np.zeros(read.size)}
-    m[0] = x0
-    squares = np.empty(m.size)
-    delay_error2 = np.empty(read.size)
-    squares[0] = x0**2
-
-    for t, (r, gam) in enumerate(zip(read.tolist(), step_sizes.tolist(), strict=True)):
-        k_now = k[t]
-        k_read = k[r]
-        missed = k_now[:t] - k_read[:t]
-        delay_error2[t] = (m[t] - m[r]) ** 2 + variance * float(missed @ missed)
-
-        # The recursions of m and K; the rows in k include the factor gam.
-        m[t + 1] = m[t] - gam * a * m[r]
-        row = k_now - gam * a * k_read
-        row[t] += gam
-        k[t + 1] = row
-        squares[t + 1] = m[t + 1] ** 2 + variance * float(row[: t + 1] @ row[: t + 1])
-
-        # Drop the rows that no later step reads.
-        for old in {t, r}:
-            if last_use.get(old, -1) <= t:
-                del k[old]
-    return squares, delay_error2

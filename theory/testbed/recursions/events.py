@@ -10,7 +10,6 @@ import heapq
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
-from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -137,57 +136,3 @@ def earlier_rounds(worker: Ints) -> Ints:
     """Return how often the worker of each step (T,) has appeared before that step, (T,)."""
     appearances = np.cumsum(worker[:, None] == np.arange(worker.max() + 1), axis=0)
     return np.asarray(appearances[np.arange(worker.size), worker] - 1)
-
-
-def worst_case_durations(staleness: int) -> Durations:
-    """Return durations that attain the maximum delay: worker 0 gets s clocks ahead, then stalls."""
-
-    def durations(worker: int, clock: int) -> float:
-        if worker == 0:
-            return 1.0 if clock < staleness else 1e6
-        return staleness + 0.5 if clock == 0 else 1.0
-
-    return durations
-
-
-_NOT_READ = -1
-
-
-class _WorkerState(NamedTuple):
-    lead: int  # in clocks, over the slowest worker
-    age: int = _NOT_READ  # the number of pushes since its read
-
-    def after_other_push(self) -> _WorkerState:
-        return self if self.age == _NOT_READ else _WorkerState(self.lead, self.age + 1)
-
-
-def largest_delay(n: int, staleness: int) -> int:
-    """Return the maximum delay over all schedules of n workers, by exhaustive search.
-
-    Reads may be arbitrarily late. Only practical for small n.
-    """
-    first = (_WorkerState(lead=0),) * n
-    seen = {first}
-    frontier = [first]
-    largest = 0
-
-    while frontier:
-        state = frontier.pop()
-        for i, worker in enumerate(state):
-            others = state[:i] + state[i + 1 :]
-            if worker.age != _NOT_READ:  # it pushes
-                largest = max(largest, worker.age)
-                after = [other.after_other_push() for other in others]
-                after.append(_WorkerState(worker.lead + 1))
-            elif worker.lead <= staleness:  # it reads
-                after = [*others, _WorkerState(worker.lead, age=0)]
-            else:
-                continue
-
-            # Workers are interchangeable, and only the differences of their clocks matter.
-            lowest = min(lead for lead, _ in after)
-            successor = tuple(sorted(_WorkerState(lead - lowest, age) for lead, age in after))
-            if successor not in seen:
-                seen.add(successor)
-                frontier.append(successor)
-    return largest

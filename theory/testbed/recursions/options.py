@@ -1,7 +1,7 @@
 """The names that the recursions accept as a trial's options."""
 
 from theory.common import choices
-from theory.testbed.recursions.algorithms import Algorithm
+from theory.testbed.algorithms import Algorithm
 from theory.testbed.recursions.events import SPEED_MODELS
 from theory.testbed.trial import Trial
 

@@ -9,8 +9,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from theory.testbed import Floats, Problem
+from theory.testbed.algorithms import DoubleSqueeze, ElasticAveraging
 from theory.testbed.measured import Trajectory
-from theory.testbed.recursions.algorithms import DoubleSqueeze, ElasticAveraging
 from theory.testbed.recursions.compressed import compress
 from theory.testbed.recursions.events import Ints
 from theory.testbed.recursions.views import server_views, stalest_views

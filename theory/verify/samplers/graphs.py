@@ -12,8 +12,8 @@ from theory.catalogue.shared.bounds import stacked_vector
 from theory.common.choices import LAPLACIAN_NORM, WEIGHT_IMBALANCE
 from theory.communication.mixing import edges, measured_nu, period_matrices
 from theory.proof.forms import Scalar, Vector
+from theory.testbed.exact.stability import d2_spectral_radius
 from theory.testbed.graph_constants import perron_vector, push_sum_rate
-from theory.testbed.recursions.decentralized import d2_spectral_radius
 from theory.verify.samplers.instances import DIM, WORKERS, Floats, Instance, Sampler, random_vectors
 
 MEAN = Vector.mean("x")

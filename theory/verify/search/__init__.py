@@ -14,7 +14,7 @@ tries about four times as many instances, and follows a parameter further while 
 runs without randomness of up to about 30,000 steps. Its confidence limit holds for any noise.
 
 Contractive compressors are deterministic here, and a bound on the perturbation is left to the
-trials. On strongly convex losses, a term in G2 is tested only without noise. On an asynchronous
+lines. On strongly convex losses, a term in G2 is tested only without noise. On an asynchronous
 server n counts the workers, but it is 1 in a proof and beside Pw, so conditions must say Pw.
 
 `check(theorem).search.untested` says why a statement cannot be searched: a symbol has no value, no

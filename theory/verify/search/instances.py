@@ -30,20 +30,9 @@ from numpy.typing import NDArray
 from theory.common import choices
 from theory.proof.setting import ProofSetting
 from theory.statement import Assumption
-from theory.testbed import Floats, LeastSquares, Problem
+from theory.testbed import Floats, LeastSquares, Problem, algorithms
 from theory.testbed.compressor_constants import error_constants
 from theory.testbed.draws import Draws
-from theory.testbed.recursions.algorithms import (
-    DCD,
-    Choco,
-    DoubleSqueeze,
-    MeanGradient,
-    Pairwise,
-    Server,
-    StaleGossip,
-    StaleViews,
-    Synchronous,
-)
 from theory.testbed.recursions.compressed import RANDOM_COMPRESSORS
 from theory.testbed.trial import Trial
 from theory.testbed.weights import WeightedProblem
@@ -59,7 +48,13 @@ from theory.verify.search.space import Point
 
 # With any of these parameters or fields, even the algorithms below give workers different models.
 _SEPARATE_MODELS = {"H", "s", "topology", "gossip"}
-_WITH_ONE_MODEL = (Synchronous, MeanGradient, DoubleSqueeze, Server, StaleViews)
+_WITH_ONE_MODEL = (
+    algorithms.Synchronous,
+    algorithms.MeanGradient,
+    algorithms.DoubleSqueeze,
+    algorithms.Server,
+    algorithms.StaleViews,
+)
 
 
 class Stage(IntEnum):
@@ -139,7 +134,8 @@ class Instance(Trial):
     @property
     def seed_range(self) -> Sequence[int]:
         """The seeds of the schedules. All runs have one arrival order, with known delays."""
-        return super().seed_range if isinstance(self.algorithm, Pairwise) else [0] * self.seeds
+        is_pairwise = isinstance(self.algorithm, algorithms.Pairwise)
+        return super().seed_range if is_pairwise else [0] * self.seeds
 
     @property
     def is_random(self) -> bool:
@@ -149,7 +145,7 @@ class Instance(Trial):
             not isinstance(problem, PiecewiseQuadratic)
             or (problem.sigma2 > 0 and problem.distribution != CONSTANT)
             or (self.compressor in RANDOM_COMPRESSORS and self.compressor_error > 0)
-            or (isinstance(self.algorithm, Pairwise) and self.n > 1)
+            or (isinstance(self.algorithm, algorithms.Pairwise) and self.n > 1)
         )
 
     @property
@@ -178,7 +174,7 @@ def instance_at(point: Point, theorem: Theorem, setting: ProofSetting) -> Instan
     start = direction * (unit * point.start / sqrt(direction.sum()))
 
     # On an asynchronous server, all workers share one objective.
-    on_server = isinstance(setting.algorithm, Server | StaleViews)
+    on_server = isinstance(setting.algorithm, algorithms.Server | algorithms.StaleViews)
     pattern = _pattern(point.pattern, 1 if on_server else point.n, point.d)
     if fields.pop("problem", None):
         objective: Problem = _least_squares(point, len(pattern), start, unit)
@@ -207,14 +203,15 @@ def _algorithm(point: Point, setting: ProofSetting) -> dict[str, Any]:
     chosen = dict(setting.trial_fields)
     if point.graph:
         _, separator, damping = chosen["topology"].partition(",gamma=")
-        keeps_damping = isinstance(setting.algorithm, Choco | DCD)  # their consensus step
+        # The damping of compressed gossip is its consensus step size.
+        keeps_damping = isinstance(setting.algorithm, algorithms.Choco | algorithms.DCD)
         chosen["topology"] = point.graph + (separator + damping) * keeps_damping
     if point.damping != 1:
         chosen["topology"] += f",gamma={point.damping}"
     if point.compressor:
         chosen |= {"compressor": point.compressor, "k": max(1, int(point.density * point.d))}
-    if point.compressor and isinstance(setting.algorithm, DoubleSqueeze):
-        chosen["algorithm"] = DoubleSqueeze(max(1, int(point.server_density * point.d)))
+    if point.compressor and isinstance(setting.algorithm, algorithms.DoubleSqueeze):
+        chosen["algorithm"] = algorithms.DoubleSqueeze(max(1, int(point.server_density * point.d)))
     if point.shared_masks:
         chosen["masks"] = "shared"
     if point.shared_noise:
@@ -240,12 +237,10 @@ def _has_whole_rounds(conditions: tuple[sp.Rel, ...]) -> bool:
 
 def _steps(point: Point, theorem: Theorem, fields: dict[str, Any]) -> tuple[int, int]:
     """Return the statement's T, and the steps to run so that the models at T are recorded."""
-    algorithm = fields.get("algorithm")
-    is_weighted = isinstance(algorithm, StaleGossip)
+    algorithm = fields.get("algorithm", algorithms.Synchronous())
+    is_weighted = isinstance(algorithm, algorithms.StaleGossip)
     # Where a step is one gradient and each worker takes equally many, a round has n steps.
-    by_clocks = (
-        is_weighted or isinstance(algorithm, StaleViews) or fields.get("as_implemented", False)
-    )
+    by_clocks = algorithm.by_clocks or fields.get("as_implemented", False)
     period = fields.get("H", 1) * (point.n if by_clocks else 1)
 
     horizon = round(point.T * point.lag) if point.in_lags else point.T

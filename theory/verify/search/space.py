@@ -10,13 +10,7 @@ from theory.common import choices
 from theory.communication.mixing import TIME_VARYING
 from theory.proof.setting import ProofSetting
 from theory.statement import Assumption
-from theory.testbed.recursions.algorithms import (
-    DCD,
-    Choco,
-    Pairwise,
-    Server,
-    StaleViews,
-)
+from theory.testbed import algorithms
 from theory.theorem import Theorem
 from theory.verify.search.problems import CONSTANT, NORMAL, TWO_POINTS
 
@@ -146,7 +140,7 @@ def _objectives(assumes: frozenset[Assumption], setting: ProofSetting) -> Space:
         else:
             space["tail"] = (1.0, 0.0, -1.0)
 
-    on_server = isinstance(setting.algorithm, Server | StaleViews)
+    on_server = isinstance(setting.algorithm, algorithms.Server | algorithms.StaleViews)
     if Assumption.IDENTICAL_OBJECTIVES in assumes or on_server:
         return space
     space |= {"heterogeneity": _SIZES, "pattern": _PATTERNS}
@@ -192,7 +186,10 @@ def _graphs(assumes: frozenset[Assumption], setting: ProofSetting) -> Space:
 
     space: Space = {"graph": (*undirected, "exponential")}
     has_consensus_step = choices.CONSENSUS_STEP in setting.parameters
-    if not isinstance(setting.algorithm, Choco | DCD) and not has_consensus_step:
+    if (
+        not isinstance(setting.algorithm, algorithms.Choco | algorithms.DCD)
+        and not has_consensus_step
+    ):
         space["damping"] = (1.0, 1.9, 1.45, 0.5, 0.1, 0.03, 0.01, 0.003)
     return space
 
@@ -220,7 +217,7 @@ def _compressors(assumes: frozenset[Assumption], setting: ProofSetting) -> Space
 
 
 def _schedules(setting: ProofSetting) -> Space:
-    if isinstance(setting.algorithm, Pairwise):
+    if isinstance(setting.algorithm, algorithms.Pairwise):
         return {"takes_turns": (True,)}
     if not {choices.NUM_WORKERS, "s"} & set(setting.parameters):
         return {}

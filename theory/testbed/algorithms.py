@@ -17,6 +17,7 @@ class Algorithm:
     options: ClassVar[tuple[str, ...]]
     has_server: ClassVar[bool] = False
     takes_turns: ClassVar[bool] = False  # a step applies the gradient of one worker
+    by_clocks: ClassVar[bool] = False  # step c n + i is that of worker i in its round c
     in_lockstep: ClassVar[bool] = True  # otherwise its run depends on an order of arrivals
 
 
@@ -127,7 +128,7 @@ class StaleViews(Algorithm):
 
     first_step: float
     options = ("staleness", "speeds")
-    has_server = takes_turns = True
+    has_server = takes_turns = by_clocks = True
     in_lockstep = False
 
 
@@ -137,5 +138,5 @@ class StaleGossip(Algorithm):
 
     unit_mean_weights: bool = False
     options = ("staleness", "topology")
-    takes_turns = True
+    takes_turns = by_clocks = True
     in_lockstep = False
