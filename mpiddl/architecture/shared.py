@@ -14,6 +14,7 @@ Safety  x changes only between the barriers, after all gradients are ready and b
         before it reads x. The memory is an MPI window, and MPI_Win_sync on both sides of each
         barrier orders the loads and stores (comm/windows.py).
 Differs from the papers: gradients are computed directly in shared memory, with no copy in or out.
+Of a long gradient that a `Trainer` is given, only the other ranks' shards are copied there.
 """
 
 from collections.abc import Generator
@@ -22,9 +23,10 @@ from typing import ClassVar
 
 from mpiddl.architecture import ExchangeContext, ServerlessArchitecture, architectures
 from mpiddl.architecture.shards import shards
-from mpiddl.arrays import block_slices, is_builtin
+from mpiddl.arrays import block_slices, has_several_blocks, is_builtin
 from mpiddl.comm.collectives.barrier import barrier
 from mpiddl.comm.engine import Wait
+from mpiddl.comm.summation import divide
 from mpiddl.compression import Channel
 from mpiddl.errors import ConfigurationError
 from mpiddl.layout import intersect
@@ -68,6 +70,9 @@ class Shared(ServerlessArchitecture):
 
     def open(self, context: ExchangeContext) -> Exchange:
         """Return the exchange of one bucket."""
+        bucket = context.bucket
+        if type(self) is Shared and context.comm.size > 1 and has_several_blocks(bucket.g):
+            bucket.can_borrow_gradient = bucket.sends_gradient
         return _Exchange(context)
 
 
@@ -83,6 +88,7 @@ class _Exchange(Exchange):
         n = context.comm.size
         owned = (shard.part for shard in shards(bucket.span, n, n) if shard.rank == rank)
         shard = next(owned, slice(0, 0))  # in a small bucket, some ranks have no shard
+        bucket.borrowed_part = shard  # the other ranks read the rest
 
         self.blocks = []
         for relative in block_slices(shard.stop - shard.start):
@@ -97,10 +103,17 @@ class _Exchange(Exchange):
 
     def pull(self, through_round: int, /) -> Generator[Wait]:
         yield from self._barrier()
-        for x, (mean, *others), outer in self.blocks:  # blockwise, for cache locality
+        rank = self.comm.rank
+        gradient = self.bucket.g[self.bucket.borrowed_part]
+        parts = block_slices(gradient.size)  # for cache locality
+        for part, (x, updates, outer) in zip(parts, self.blocks, strict=True):
+            mean, *others = updates  # the sum overwrites the first
+            if self.bucket.can_borrow_gradient:  # which is only read; the first addition commutes
+                mean = updates[0 if rank else 1]
+                others[max(rank - 1, 0)] = gradient[part]
             for other in others:
-                yield self.comm.add(mean, other)  # accumulate in rank 0's update buffer
-            mean /= self.comm.size
+                yield self.comm.add(mean, other)
+            divide(mean, self.comm.size)
             apply_optimizer(outer, x, mean, through_round)
         yield from self._barrier()
         self.bucket.x[...] = self.bucket.synced_x

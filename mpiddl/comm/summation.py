@@ -16,7 +16,9 @@ MAX_BLAS_ENTRIES = 1 << 18  # entries per BLAS call; larger calls may start thre
 
 def divide(x: Array, divisor: int) -> None:
     """Divide `x` in place."""
-    if divisor > 1:
+    if not isinstance(x, np.ndarray):
+        x /= divisor
+    elif divisor > 1:
         operation, operand = _division(divisor, x.dtype)
         operation(x, operand, x)
 

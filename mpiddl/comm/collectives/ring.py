@@ -38,14 +38,10 @@ from mpiddl.comm.engine import Task
 
 @allreduces.register("ring")
 def allreduce(
-    comm: Communicator, x: Array, tag: int = 0, *, mean: bool = False, source: Array = None
+    comm: Communicator, x: Array, tag: int = 0, *, mean: bool = False, out: Array = None
 ) -> Task[None]:
-    """Sum or average x (b,) over all ranks, in place.
-
-    On several ranks, `source` (b,) can be summed instead. It is only read, and x is only the
-    result. That saves the caller a copy, and needs no scratch array.
-    """
-    return run(steps, comm, x, tag, mean=mean, source=source)
+    """Sum or average x (b,) over all ranks, in place or into a separate `out` (b,)."""
+    return run(steps, comm, x, tag, mean=mean, out=out)
 
 
 def reduce_scatter(comm: Communicator, x: Array, tag: int = 0) -> Task[Array]:
@@ -100,7 +96,7 @@ def _lap(rank: int, size: int, entries: int, first_block: int, action: Action) -
     for step in range(1, size):
         incoming = block_part(entries, first_block - step, size)
         messages = Message(SEND, right, outgoing), Message(action, left, incoming)
-        lap.append(Step(messages, awaits_sends=False))
+        lap.append(Step(messages, awaits_sends=False, first_addition=action is ADD))
         outgoing = incoming
     return [*lap, Step([], awaits_sends=True)]
 

@@ -1,7 +1,8 @@
 """Compare the time and the peak memory of `Trainer.step` with plain mpi4py loops, on a large model.
 
 Each rank has a fixed random gradient, and both sides must end at the same model. Memory counts the
-arrays that a side allocates, with its model but without the caller's gradient and MPI's buffers.
+arrays that a side allocates, with its model. It leaves out the caller's gradient, MPI's buffers and
+shared memory.
 """
 
 import tracemalloc
@@ -13,7 +14,7 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.errors import ProtocolError
-from mpiddl_extras.measuring.speed.measure import Measurement, summarize, time_in_turn
+from mpiddl_extras.measuring.speed.measure import Measurement, limits_apply, summarize, time_in_turn
 from mpiddl_extras.measuring.speed.plain_loops import (
     STEP_SIZE,
     allreduce_loop,
@@ -32,9 +33,12 @@ REPETITIONS = 11
 TOLERANCE = STEP_SIZE / 1000  # for rounding; a step moves an entry by about STEP_SIZE
 LOOPS = {  # the sharded loop is the fastest way to the model of all-reduce, too
     "allreduce": {"sharded loop": sharded_loop, "MPI_Allreduce loop": allreduce_loop},
+    "allreduce:auto": {"sharded loop": sharded_loop},
+    "shared": {"sharded loop": sharded_loop},
     "ps": {"sharded loop": sharded_loop},
     "gossip:ring": {"gossip loop": gossip_loop},
 }
+LIMITS = {("allreduce", 2): 1.8, ("allreduce", 4): 1.8, ("shared", 4): 1.0}  # by number of ranks
 
 
 def time_exchanges(comm: MPICommunicator) -> list[Measurement]:
@@ -42,7 +46,9 @@ def time_exchanges(comm: MPICommunicator) -> list[Measurement]:
     if comm.size > WORKERS:
         return []
     g = np.random.default_rng(comm.rank).standard_normal(ENTRIES, np.float32)
-    return [row for architecture in LOOPS for row in _compare(comm, architecture, g)]
+    is_one_host = len(comm.local_ranks) == comm.size
+    architectures = [name for name in LOOPS if is_one_host or name != "shared"]
+    return [row for architecture in architectures for row in _compare(comm, architecture, g)]
 
 
 def _compare(comm: MPICommunicator, architecture: str, g: Array) -> Iterator[Measurement]:
@@ -70,8 +76,10 @@ def _compare(comm: MPICommunicator, architecture: str, g: Array) -> Iterator[Mea
             raise ProtocolError(f"the {name} and {variant} trained different models")
 
     if timings is not None:
+        limit = LIMITS.get((architecture, comm.size)) if limits_apply(comm, comm.size) else None
         for name in models:
-            yield summarize(f"{architecture} step", f"x {name}", timings["Trainer"] / timings[name])
+            ratios = timings["Trainer"] / timings[name]
+            yield summarize(f"{architecture} step", f"x {name}", ratios, limit)
         for name, peak in peaks.items():
             yield summarize(f"{architecture} peak, {name}", "models", [peak / g.nbytes])
 

@@ -167,7 +167,7 @@ auto.MAX_MEMORY, rounds.ROUNDS, rounds.REPETITIONS = 8 << 10, 3, 1
 from mpiddl.bench import main
 
 collectives.CASES = [replace(case, calls=1, repetitions=2) for case in collectives.CASES]
-exchanges.ENTRIES = 1001
+exchanges.ENTRIES, exchanges.LIMITS = 1001, {}  # the limits are those of a long model
 exchanges.REPETITIONS = simulator.REPETITIONS = 2
 simulator.RANKS, simulator.MIN_RATE = 8, float(sys.argv[1])
 sys.exit(main(["speed", "--json", sys.argv[2]]))

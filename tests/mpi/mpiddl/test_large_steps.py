@@ -10,14 +10,25 @@ import mpiddl
 pytestmark = pytest.mark.mpi
 
 SHAPE = (31, 7)
-every_variant = pytest.mark.parametrize(
-    "variant",
-    ["bsp / ps", "bsp / ps / partitioned:700B,credit=700B", "local:2 / gossip:ring,order=cta"],
-)
+MEANS = [
+    "bsp / allreduce",
+    "bsp / allreduce / partitioned:700B,credit=700B",
+    "bsp / allreduce:ring / momentum:0.1",
+    "bsp / allreduce:auto",
+    "bsp / shared",
+    "bsp / shared / partitioned:700B,credit=700B / adam:0.1",
+]
+OTHERS = ["bsp / ps", "bsp / ps / partitioned:700B,credit=700B", "local:2 / gossip:ring,order=cta"]
+every_variant = pytest.mark.parametrize("variant", MEANS + OTHERS)
+
+
+@pytest.fixture
+def short_blocks(monkeypatch):
+    monkeypatch.setattr("mpiddl.arrays.BLOCK_ENTRIES", 4)
 
 
 def train(variant):
-    """Return the model after steps with gradients of every layout."""
+    """Return the model after steps with gradients of every layout, which differs between ranks."""
     with mpiddl.Trainer(np.ones(SHAPE, "float32"), variant) as trainer:
         noise = np.random.default_rng(trainer.rank).random(SHAPE, "float32")
         unchanged = noise.copy()
@@ -25,6 +36,8 @@ def train(variant):
         others = np.asfortranarray(2 * noise), 3 * noise.astype("float64"), constant
         for gradient in noise, *others, trainer.params, noise:
             trainer.step(gradient)
+        for odd_one in range(trainer.size):
+            trainer.step(others[0] if trainer.rank == odd_one else noise)
     assert np.array_equal(noise, unchanged)
     return trainer.params.tobytes()
 
@@ -37,12 +50,42 @@ def test_any_gradient_gives_the_bits_of_a_whole_step(variant, monkeypatch):
 
 
 @every_variant
-def test_the_gradient_is_neither_copied_nor_kept(variant, monkeypatch):
-    monkeypatch.setattr("mpiddl.arrays.BLOCK_ENTRIES", 4)
+def test_the_gradient_is_not_kept(variant, short_blocks):
     with mpiddl.Trainer(np.zeros(SHAPE, "float32"), variant) as trainer:
         gradient = np.ones(SHAPE, "float32")
         reference = weakref.ref(gradient)
         trainer.step(gradient)
         del gradient
         assert reference() is None
-        assert not (trainer._core.replica.g == 1).any()
+
+
+@every_variant
+def test_only_what_other_ranks_read_in_memory_is_copied(variant, short_blocks, monkeypatch):
+    gradient = np.ones(SHAPE, "float32")
+    copied = []
+    with mpiddl.Trainer(0 * gradient, variant) as trainer:
+        core = trainer._core
+        take_step = core.take_step
+
+        def count_and_step():
+            copied.append(np.count_nonzero(core.replica.g))
+            return take_step()
+
+        monkeypatch.setattr(core, "take_step", count_and_step)
+        trainer.step(gradient)
+
+    if "shared" not in variant:
+        assert copied == [0]
+    elif trainer.size > 1:
+        assert copied == [pytest.approx(gradient.size * (1 - 1 / trainer.size), abs=2)]
+
+
+@pytest.mark.parametrize("variant", ["bsp / allreduce", "bsp / allreduce:auto", "bsp / shared"])
+@pytest.mark.parametrize("entry", [0, 100, -1])
+def test_a_nan_anywhere_leaves_the_model_as_it_was(variant, entry, short_blocks):
+    trainer = mpiddl.Trainer(np.ones(SHAPE, "float32"), variant)
+    gradient = np.ones(SHAPE, "float32")
+    gradient.flat[entry] = np.nan
+    with pytest.raises(mpiddl.Diverged, match="non-finite"), trainer:
+        trainer.step(gradient)
+    assert np.all(trainer.params == 1)

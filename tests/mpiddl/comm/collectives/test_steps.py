@@ -17,6 +17,7 @@ from mpiddl.comm.collectives import (
     tree,
 )
 from mpiddl.comm.collectives.steps import run, sent_by
+from mpiddl.comm.collectives.subgroup import subgroup_with_hosts
 from mpiddl.comm.simulated import Simulator
 
 ENTRIES = 23
@@ -44,6 +45,25 @@ def test_an_allreduce_sends_what_its_steps_say(module, size):
         described = {peer: tuple(rest) for peer, *rest in sent_by(steps, x.itemsize) if rest[0]}
         counted = {peer: (one.messages, one.bytes) for peer, one in comm.traffic.sent_to.items()}
         assert described == counted
+
+    Simulator(size, batched=False).run(program)
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 4, 7])
+@pytest.mark.parametrize("module", [halving_doubling, ring], ids=["halving_doubling", "ring"])
+def test_a_mean_into_another_vector_only_reads_its_input(module, size, monkeypatch):
+    monkeypatch.setattr("mpiddl.comm.collectives.steps.MIN_SEGMENT_BYTES", 16)
+    table = np.random.default_rng(0).standard_normal((size, 101))
+    table.flags.writeable = False
+
+    def program(comm, engine):
+        expected = table[comm.rank].copy()
+        yield from module.allreduce(comm, expected)
+        node = subgroup_with_hosts(comm, range(size))  # where long messages travel in segments
+        node.uncount_segments = lambda *_: None
+        out = np.full(101, np.nan)
+        yield from module.allreduce(node, table[comm.rank], mean=True, out=out)
+        assert np.array_equal(out, expected / size)
 
     Simulator(size, batched=False).run(program)
 
