@@ -17,7 +17,7 @@ from bench.output.console import Progress
 from bench.output.files import write, write_text
 from bench.output.ownership import PANELS, VARIANT_RATES
 from bench.rates.of_variants import table as output
-from bench.rates.of_variants.runs import run_trial
+from bench.rates.of_variants.runs import Outcome, Trial, packs, run_pack
 from bench.rates.of_variants.study import VariantStudy
 from bench.rates.of_variants.table import VARIANT_RATES_FILE, VariantRates
 from mpiddl.errors import ConfigurationError
@@ -43,7 +43,7 @@ def measure_variants(
 
     console, _ = print_header(comm, verbose=False)
     folder = with_folder(comm, options, console).out
-    with rank_pool(comm, run_trial) as pool, Progress(console) as progress:
+    with rank_pool(comm, run_pack) as pool, Progress(console) as progress:
         if console is None:
             return
         say = partial(console.print, markup=False, soft_wrap=True)
@@ -52,10 +52,11 @@ def measure_variants(
         files = []
         for study in studies:
             say()
-            progress.stage(f"simulating {study.spec.short_text}", len(study.trials))
-            outcomes = {}
-            for trial, outcome in zip(study.trials, pool.map(study.trials), strict=True):
-                outcomes[trial] = outcome
+            runs = packs(study.trials)
+            progress.stage(f"simulating {study.spec.short_text}", len(runs))
+            outcomes: dict[Trial, Outcome] = {}
+            for pack, found in zip(runs, pool.map(runs), strict=True):
+                outcomes.update(zip(pack, found, strict=True))
                 progress.advance()
                 progress.estimate()
             record = study.record(outcomes)

@@ -8,10 +8,13 @@ where c_i is 1 for the first half of the workers, and -1 for the others. Unlike 
 the model is a matrix, and every entry has its own start and zeta_j. Otherwise a low-rank or sign
 compressor would lose nothing. The library applies the step size, since a factor in the gradient
 would change what a threshold lets through.
+
+Where a variant treats all entries alike, one model can hold a copy of the function for each of
+several step sizes. A copy's gradient is then scaled by a power of two, which changes no rounding.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from math import prod
 
 import numpy as np
@@ -41,27 +44,34 @@ class HardProblem(BaseProblem):
     """The function with the constants of `block`.
 
     The error of a step is taken at the workers' mean model, or with `by_worker` at each of theirs.
-    `lead` is the most steps by which a worker has been ahead of another.
+    `lead` is the most steps by which a worker has been ahead of another. The model has a copy for
+    each of the k `scales`, and the k values of an entry are adjacent.
     """
 
     optimum = None
 
-    def __init__(self, block: Block, *, workers: int, seed: int, by_worker: bool) -> None:
-        super().__init__("the hard function", workers, seed, Layout(("x",), (SHAPE,)), np.float64)
+    def __init__(
+        self, block: Block, scales: Sequence[float], *, workers: int, seed: int, by_worker: bool
+    ) -> None:
+        rows, columns = SHAPE
+        layout = Layout(("x",), ((rows, columns * len(scales)),))
+        super().__init__("the hard function", workers, seed, layout, np.float64)
+        self._copies = len(scales)
+        self._scales = np.tile(scales, ENTRIES)
         self._block = block
         self._by_worker = by_worker
 
         # An odd worker in the middle has f itself, so that the mean loss is always f.
         self._sides = np.sign((workers - 1) / 2 - np.arange(workers))
         rng = np.random.default_rng(seed)
-        self._zeta = _scattered(block.zeta, ZETA_RANGE, rng)
-        self._start = _scattered(INITIAL_POINT, START_RANGE, rng)
+        self._zeta = _scattered(block.zeta, ZETA_RANGE, rng).repeat(self._copies)
+        self._start = _scattered(INITIAL_POINT, START_RANGE, rng).repeat(self._copies)
         self._noise: dict[int, tuple[int, Array]] = {}  # by worker: the number of a draw, and it
 
         self.lead = 0
         self._latest_steps = [0] * workers
         self._unfinished_steps: defaultdict[int, list[Array]] = defaultdict(list)  # their models
-        self._errors: list[tuple[int, float, float]] = []  # the step, and its `mean_errors`
+        self._errors: list[tuple[int, Array]] = []  # the step, and its `mean_errors` (2, k)
 
     def start(self) -> Array:
         """Return the initial model (d,)."""
@@ -83,13 +93,14 @@ class HardProblem(BaseProblem):
         if block.zeta:
             out += self._sides[worker] * (self._zeta + block.spread * x.clip(-1.0, 1.0))
         if block.sigma:
-            out += block.sigma * self._noise_of(worker, step)
+            out += (block.sigma * self._noise_of(worker, step)).repeat(self._copies)
+        out *= self._scales
         yield GRAD_READY, 0
 
     def mean_errors(self, horizons: tuple[int, ...]) -> Array:
-        """Return (T, 2): the mean f'^2 in the first T steps, and its part from the plateau."""
-        errors = np.array(self._errors)
-        return np.array([errors[errors[:, 0] < T, 1:].mean(axis=0) for T in horizons])
+        """Return (k, T, 2): the mean f'^2 in the first T steps, and its part from the plateau."""
+        steps, errors = map(np.array, zip(*self._errors, strict=True))
+        return np.stack([errors[steps < T].mean(axis=0).T for T in horizons], axis=1)
 
     def _record(self, x: Array, worker: int, step: int) -> None:
         self._latest_steps[worker] = step
@@ -100,8 +111,10 @@ class HardProblem(BaseProblem):
             if len(self._unfinished_steps[step]) < self.workers:
                 return
             x = np.mean(self._unfinished_steps.pop(step), axis=0)
-        squares = slopes(x) ** 2 / ENTRIES
-        self._errors.append((step, squares.sum(), squares @ (abs(x) >= PLATEAU_START)))
+        copies = x.reshape(ENTRIES, -1).T.copy()  # contiguous, so that sums keep their order
+        squares = slopes(copies) ** 2 / ENTRIES
+        from_plateau = np.vecdot(squares, abs(copies) >= PLATEAU_START)
+        self._errors.append((step, np.array([squares.sum(axis=1), from_plateau])))
 
     def _noise_of(self, worker: int, step: int) -> Array:
         draw, row = divmod(step, NOISE_STEPS)

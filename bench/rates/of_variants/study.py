@@ -13,7 +13,7 @@ from bench.options.values import MAX_STEPS
 from bench.output.schema import ADDED, LEADING, NONCONVEX
 from bench.rates.errors import at_best_step_size
 from bench.rates.of_variants.problem import ENTRIES
-from bench.rates.of_variants.runs import Outcome, Trial, library_run, run_trial
+from bench.rates.of_variants.runs import Outcome, Trial, library_run, run_pack
 from bench.rates.of_variants.table import Point, ProvedPowers, VariantRates
 from bench.rates.packed_problem import DRIFT, NOISE, Block
 from mpiddl.architecture.allreduce import group_size
@@ -59,7 +59,7 @@ class VariantStudy:
             first = _on_fewest_workers(first)
         elif reason := _why_invalid(first):
             raise ConfigurationError(f"{spec.short_text} with --workers {workers}: {reason}")
-        run_trial(first._replace(horizons=(1,)))  # raises now if the simulator cannot run it
+        run_pack([first._replace(horizons=(1,))])  # raises now if the simulator cannot run it
         self.noise = _at_each_step_size(first)
         self.drift = _at_each_step_size(first._replace(block=drift))
 

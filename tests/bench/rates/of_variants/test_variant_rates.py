@@ -1,7 +1,7 @@
 """`--only rates --variant` measures a user's variants, and says only what its runs have shown."""
 
 import json
-from dataclasses import asdict, replace
+from dataclasses import asdict, fields, replace
 from xml.etree import ElementTree
 
 import numpy as np
@@ -10,7 +10,15 @@ import pytest
 from bench.cli import parse
 from bench.harness.variants import parse_spec
 from bench.output.files import write
-from bench.rates.of_variants.runs import TURN_ROUNDS, Outcome, library_run, run_trial
+from bench.rates.of_variants.runs import (
+    ENTRYWISE,
+    TURN_ROUNDS,
+    UNIFORM_SUMS,
+    Outcome,
+    library_run,
+    packs,
+    run_pack,
+)
 from bench.rates.of_variants.section import picture, read_variant_rates
 from bench.rates.of_variants.study import VariantStudy
 from bench.rates.of_variants.table import (
@@ -22,6 +30,7 @@ from bench.rates.of_variants.table import (
     table_rows,
 )
 from bench.run.report import read, write_report
+from mpiddl.architecture import architectures
 from mpiddl.errors import ConfigurationError
 from tests.launcher import launch_commands
 from tests.released.samples import unpack
@@ -32,6 +41,11 @@ UNCOVERED = "bsp / tracking:ring"  # it has no row in the table of rates
 
 def study_of(variant, steps=64, seed=0, workers=None):
     return VariantStudy(parse_spec(variant), steps, seed, workers)
+
+
+def run_trial(trial):
+    (outcome,) = run_pack([trial])
+    return outcome
 
 
 def record_of(study, error, plateau_share=0.0):
@@ -96,6 +110,61 @@ def test_noise_shows_the_leading_term_and_its_speedup():
     record = study.record({trial: run_trial(trial) for trial in trials})
     assert record.noise[-1].power == pytest.approx(0.5, abs=0.1)
     assert record.doubled_workers[-1].power == pytest.approx(0.5, abs=0.1)
+
+
+def bits(outcomes):
+    return [(np.array(errors).tobytes(), *rest) for errors, *rest in outcomes]
+
+
+def plain_variant(name):
+    """Return a variant with the architecture `name`."""
+    is_asynchronous = name in ("buffered", "pairwise", "staleness_aware")
+    has_graph = "graph" in {field.name for field in fields(architectures[name])}
+    return f"{'asp' if is_asynchronous else 'bsp'} / {name}{':ring' * has_graph}"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "variant",
+    [
+        *map(plain_variant, sorted(ENTRYWISE)),
+        *(f"local:2 / allreduce:{name}" for name in ["ring", *sorted(UNIFORM_SUMS)]),
+        "ssp:2 / ps",
+        "asp / gossip:ring",
+        "asp / allreduce:quorum=solo",
+        "bsp / ps:backup=1",
+        "bsp / allreduce:group=3",
+    ],
+)
+def test_a_pack_gives_the_bits_of_separate_runs(variant):
+    study = study_of(variant, 32)
+    runs = packs(study.trials)
+    assert len(runs) == 4
+    for pack in runs[0], runs[-1]:
+        ends = pack[0], pack[-1]
+        assert bits(run_pack(ends)) == bits(map(run_trial, ends))
+
+
+@pytest.mark.parametrize(
+    ("variant", "workers"),
+    [
+        ("bsp / allreduce / ef+topk:0.1", 4),
+        ("bsp / ps:down=diff+int8", 4),
+        ("asp / dc_asgd", 4),
+        ("local:2 / dynamic:0.1", 4),
+        ("bsp / allreduce:ring", 3),
+    ],
+)
+def test_step_sizes_whose_entries_would_interact_get_their_own_runs(variant, workers):
+    trials = study_of(variant, 32, workers=workers).trials
+    assert packs(trials) == [[trial] for trial in trials]
+
+
+def test_a_step_size_that_diverges_leaves_the_rest_of_its_pack():
+    trial = study_of("bsp", 16).noise[0]._replace(step_size=1.0)
+    kept, diverged = run_pack([trial, trial._replace(step_size=2.0**1023)])
+    assert bits([kept]) == bits([run_trial(trial)])
+    assert diverged.errors is None
 
 
 @pytest.mark.parametrize("compressor", ["powersgd:1", "sign"])
