@@ -13,7 +13,6 @@ import numpy as np
 
 from mpiddl.arrays import Array
 from mpiddl.comm import Communicator
-from mpiddl.comm.collectives import naive_sum
 from mpiddl.comm.engine import Task
 
 SNAPSHOT_LOG = -1  # special bucket index: logs which snapshots of a worker are used in the curve
@@ -86,22 +85,20 @@ class EventLog:
 
     def gather(self, comm: Communicator) -> Task[np.ndarray[Any, np.dtype[np.int64]] | None]:
         """Gather all rows on rank 0, in rank order, as int64 (events, len(EVENT_FIELDS))."""
-        sizes = np.zeros(comm.size)
-        sizes[comm.rank] = len(self.rows)
-        yield from naive_sum(comm, sizes)
-
         local = np.array(self.rows, dtype=np.int64).reshape(-1)
         if comm.rank != 0:
-            if local.size:
-                yield comm.isend(local, 0)
+            yield [comm.isend(np.array([local.size], np.int64), 0), comm.isend(local, 0)]
             return None
 
-        parts = [local]
+        sizes = np.full((comm.size, 1), local.size, np.int64)
         for source in range(1, comm.size):
-            if sizes[source]:
-                parts.append(np.empty(int(sizes[source]) * len(EVENT_FIELDS), np.int64))
-                yield comm.irecv(parts[-1], source)
-        return np.concatenate(parts).reshape(-1, len(EVENT_FIELDS))
+            yield comm.irecv(sizes[source], source)
+        events = np.empty(sizes.sum(), np.int64)
+        parts = np.split(events, sizes.cumsum())
+        parts[0][...] = local
+        for source in range(1, comm.size):
+            yield comm.irecv(parts[source], source)
+        return events.reshape(-1, len(EVENT_FIELDS))
 
 
 class RecorderProtocol(Protocol):

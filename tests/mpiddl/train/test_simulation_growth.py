@@ -1,11 +1,14 @@
 """The work of a simulated rank does not grow with the number of the others."""
 
 import sys
+import tracemalloc
 
 import numpy as np
 import pytest
 
 import mpiddl
+from bench.harness.timing_model import ConstantGradient
+from mpiddl.layout import Layout
 
 
 def training(variant, workers):
@@ -37,6 +40,21 @@ def executed_lines(job):
 def test_four_times_the_workers_execute_four_times_the_lines(variant):
     mpiddl.simulate(training(variant, 4))  # its imports
     assert executed_lines(training(variant, 160)) < 4.1 * executed_lines(training(variant, 40))
+
+
+@pytest.mark.slow
+def test_an_asynchronous_curve_takes_linear_memory():
+    def peak(workers):
+        problem = ConstantGradient(workers, Layout(("x",), ((1,),)))
+        job = mpiddl.Run("asp / gossip:ring / sgd:0.1", problem, rounds=30, eval_every=1)
+        tracemalloc.start()
+        mpiddl.simulate(job)
+        _, nbytes = tracemalloc.get_traced_memory()
+        tracemalloc.stop()
+        return nbytes
+
+    peak(4)  # its imports
+    assert peak(120) < 5 * peak(30)
 
 
 def test_a_second_simulation_sees_a_changed_graph_file(tmp_path, monkeypatch):
