@@ -10,6 +10,7 @@ For example:
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
 
 import numpy as np
 
@@ -27,6 +28,7 @@ from mpiddl_extras.logs.reading.names import (
 )
 from mpiddl_extras.logs.reading.order import MIN_ROWS
 from mpiddl_extras.logs.reading.phrases import COLOUR, NOT_DATA
+from mpiddl_extras.logs.reading.shapes import MAX_SHAPES, shape_of
 from mpiddl_extras.logs.reading.units import UNITS
 from mpiddl_extras.logs.reading.unread import reports_overflow
 
@@ -59,8 +61,11 @@ def clear_other_numbers(
     columns = _measured_columns(table, overrides)
     is_plain = table.cells[:, columns] != ""
     found: dict[int, dict[int, float | None]] = defaultdict(dict)  # by column and row
+    has_other_number = lru_cache(MAX_SHAPES)(OTHER_NUMBER.search)  # only a share's digits matter
     for row, line in _lines_of_rows(table, lines):
         line = line[:MAX_LINE]
+        if "%" not in line and not has_other_number(shape_of(line)):  # as in most lines
+            continue
         for number in OTHER_NUMBER.finditer(line):
             for index in np.flatnonzero(is_plain[row]):
                 column = columns[index]

@@ -24,6 +24,7 @@ from mpiddl_extras.logs.reading.names import (
 )
 from mpiddl_extras.logs.reading.phrases import NOT_DATA, as_pairs
 from mpiddl_extras.logs.reading.picking import Picker
+from mpiddl_extras.logs.reading.shapes import by_shape
 
 Cells = dict[str, str]  # by column name
 Record = tuple[int, Cells]  # with the number of its line
@@ -64,6 +65,7 @@ def printed_records(
     """
     chosen = overrides.values()
     cost_names = [overrides[role] for role in COSTS if role in overrides]
+    read_cells = by_shape(lambda line: LineReader(as_pairs(line, chosen), cost_names).read())
     epoch: Cells = {}
     current_round: Cells = {}
     heading = _Heading()
@@ -83,7 +85,7 @@ def printed_records(
 
         cells = picker.cells(number, whole_line) if picker else {}
         if cells or RELEVANT.search(text.lower()) or any(name in text for name in chosen):
-            cells = LineReader(as_pairs(text, chosen), cost_names).read() | cells
+            cells = read_cells(text) | cells
 
         if cells:
             epoch = _with_role(cells, "epoch") or epoch
