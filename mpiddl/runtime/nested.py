@@ -3,8 +3,10 @@
 Anything else is a leaf. So a list of numbers holds several scalars, and is no vector.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
+
+from numpy import ndarray
 
 from mpiddl.errors import ConfigurationError
 
@@ -20,20 +22,25 @@ def is_nested(tree: object) -> bool:
 
 def flatten(tree: Any) -> dict[str, Any]:
     """Return the leaves of `tree` by path; ConfigurationError if two have the same."""
+    if not isinstance(tree, CONTAINERS):
+        return {"": tree}
     leaves: dict[str, Any] = {}
-    for path, leaf in _leaves(tree, ""):
-        if path in leaves:
-            raise ConfigurationError(f"two entries have the path {path!r}: rename one")
-        leaves[path] = leaf
+    _add_leaves(tree, "", leaves)
     return leaves
 
 
-def _leaves(tree: Any, prefix: str) -> Iterator[tuple[str, Any]]:
-    if not isinstance(tree, CONTAINERS):
-        yield prefix.removesuffix("."), tree
-        return
-    for key, child in tree.items() if isinstance(tree, Mapping) else enumerate(tree):
-        yield from _leaves(child, f"{prefix}{key}.")
+def _add_leaves(tree: Any, prefix: str, leaves: dict[str, Any]) -> None:
+    """Add the leaves of a container. This runs in every step, so it makes no call for a leaf."""
+    is_mapping = type(tree) is dict or isinstance(tree, Mapping)
+    for key, child in tree.items() if is_mapping else enumerate(tree):
+        path = f"{prefix}{key}"
+        # The test for a Mapping is slow, so the usual types come first.
+        if type(child) is dict or (type(child) is not ndarray and isinstance(child, CONTAINERS)):
+            _add_leaves(child, f"{path}.", leaves)
+        elif path in leaves:
+            raise ConfigurationError(f"two entries have the path {path!r}: rename one")
+        else:
+            leaves[path] = child
 
 
 def rebuild(tree: Any, leaves: Mapping[str, Any], prefix: str = "") -> Any:

@@ -34,6 +34,17 @@ def count_calls(function, argument):
     return calls
 
 
+def test_nested_parameters_take_no_call_for_each_array():
+    from mpi4py import MPI
+
+    def calls(arrays):
+        params = {"blocks": [{"w": [np.ones(2) for _ in range(arrays)]}]}
+        with mpiddl.Trainer(params, "bsp / sgd:0.1", comm=MPI.COMM_SELF) as trainer:
+            return min(count_calls(trainer.step, params) for _ in range(5))
+
+    assert calls(100) == calls(1)
+
+
 @pytest.mark.parametrize(
     ("architecture", "limit"), [("allreduce", 100), ("ps", 130), ("gossip:ring", 95)]
 )
