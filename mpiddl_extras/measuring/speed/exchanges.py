@@ -70,9 +70,10 @@ def _compare(comm: MPICommunicator, architecture: str, g: Array) -> Iterator[Mea
             peaks[name] = _traced_peak(comm, steps[name])
 
         timings = time_in_turn(comm, steps, REPETITIONS, calls=STEPS, rendezvous=True)
+        trained = trainer.params.copy()  # closing replaces a gossiping worker's model by the mean
 
     for name, x in models.items():
-        if not all(comm.allgather(bool(abs(x - trainer.params).max() < TOLERANCE))):
+        if not all(comm.allgather(bool(abs(x - trained).max() < TOLERANCE))):
             raise ProtocolError(f"the {name} and {variant} trained different models")
 
     if timings is not None:

@@ -185,3 +185,19 @@ def test_speed_writes_its_measurements(tmp_path, least, code):
     sums = {(f"{name}, {case}", unit) for name in ALGORITHMS for case in CASES for unit in UNITS}
     assert sums < set(rows)
     assert all(0 < one["low"] <= one["median"] <= one["high"] for one in measures)
+
+
+EXCHANGES = """
+from mpiddl.comm.mpi import MPICommunicator
+from mpiddl_extras.measuring.speed import exchanges
+exchanges.ENTRIES, exchanges.REPETITIONS = 1001, 1
+with MPICommunicator() as comm:
+    for row in exchanges.time_exchanges(comm):
+        print(row.label)
+"""
+
+
+def test_speed_times_a_ring_whose_workers_end_at_different_models():
+    job = launch(4, ["-c", EXCHANGES])
+    assert job.code == 0, job.all
+    assert "gossip:ring step" in job.out
