@@ -6,7 +6,7 @@ formats  JSON and exports of experiment trackers, as tables
 documents  the rows of a JSON document
 printed  printed lines, as records
 cells    the named values of one line
-shapes   those of the lines that differ only in their numbers, from one parse
+shapes   those of the lines that differ only in their numbers, from a template
 fields   numbers that are chosen by their place, or by any text
 unnamed  the field to offer as the step
 picking  those numbers in each line, also after its words change

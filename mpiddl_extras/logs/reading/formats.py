@@ -409,11 +409,9 @@ def _table(
     columns = np.full(len(indices), -1)
     columns[[indices[name] for name in header]] = range(len(header))
     for block_rows, block_names, block_texts in blocks:
-        for row, column, text in zip(
-            block_rows.tolist(), columns[block_names].tolist(), block_texts, strict=True
-        ):
-            if column >= 0:
-                cells[row, column] = text
+        block_columns = columns[block_names]
+        is_chosen = block_columns >= 0
+        cells[block_rows[is_chosen], block_columns[is_chosen]] = block_texts[is_chosen]
     return Table(path, tuple(header), cells, lines, tuple(notices))
 
 

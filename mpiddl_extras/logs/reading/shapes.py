@@ -1,4 +1,4 @@
-"""Parse each shape of line once. Lines have the same shape if they differ only in their numbers.
+"""One template for each shape of line. Lines have one shape if they differ only in their numbers.
 
 The grammar takes any of Unicode's decimal digits for a digit. So it can read a *probe*, in which
 every digit is replaced by another such character, one for each position. The probe's cells then
@@ -9,9 +9,10 @@ show from where in the line each of their digits comes, and serve as a template:
 ...     print("parsing")
 ...     return dict(pair.split("=") for pair in line.split())
 >>> read = by_shape(read)
->>> read("step=10 f1=0.5"), read("step=20 f1=0.7")
+>>> [read(f"step={step} f1=0.5") for step in range(10, 100)][-1]  # the first line, and the probe
 parsing
-({'step': '10', 'f1': '0.5'}, {'step': '20', 'f1': '0.7'})
+parsing
+{'step': '99', 'f1': '0.5'}
 
 The value of a digit matters to the grammar in two places, where the probe keeps it: in a word such
 as "f1", and at the start of a number with a comma, since "0,500" has no thousands.
@@ -20,6 +21,7 @@ as "f1", and at the start of a number with a comma, since "0,500" has no thousan
 import re
 from collections.abc import Callable
 from functools import cache, lru_cache
+from itertools import count
 
 from mpiddl_extras.logs.reading.phrases import COLOUR
 
@@ -41,9 +43,10 @@ def shape_of(line: str) -> str:
 
 
 def by_shape(read: Reader) -> Reader:
-    """Return a function with the results of `read`, which it calls once for each shape of line."""
+    """Return a function with the results of `read`, which it calls twice for each shape of line."""
     marks = _marks()
     kept_positions = lru_cache(MAX_SHAPES)(_kept_positions)
+    earlier_lines = lru_cache(MAX_SHAPES)(lambda *key: count())
     placeholders = {ord(mark): f"{{{position}}}" for position, mark in enumerate(marks)}
     placeholders |= {ord("{"): "{{", ord("}"): "}}"}
 
@@ -61,7 +64,8 @@ def by_shape(read: Reader) -> Reader:
     def read_by_shape(line: str) -> dict[str, str]:
         if len(line) <= len(marks):
             shape = shape_of(line)
-            if found := template(shape, *[line[position] for position in kept_positions(shape)]):
+            key = shape, *[line[position] for position in kept_positions(shape)]
+            if next(earlier_lines(*key)) and (found := template(*key)):  # one line needs none
                 names, values = found
                 return dict(zip(names, values.format(*line).split("\n"), strict=False))
         return read(line)
