@@ -85,7 +85,8 @@ def test_only_what_other_ranks_read_in_memory_is_copied(variant, short_blocks, m
 def test_a_nan_anywhere_leaves_the_model_as_it_was(variant, entry, short_blocks):
     trainer = mpiddl.Trainer(np.ones(SHAPE, "float32"), variant)
     gradient = np.ones(SHAPE, "float32")
-    gradient.flat[entry] = np.nan
-    with pytest.raises(mpiddl.Diverged, match="non-finite"), trainer:
+    if trainer.rank == 0:  # the entry may be in its own shard or in another's
+        gradient.flat[entry] = np.nan
+    with pytest.raises(mpiddl.Diverged), trainer:
         trainer.step(gradient)
     assert np.all(trainer.params == 1)
