@@ -112,27 +112,29 @@ def _names_first(phrase: re.Match[str], chosen: Collection[str]) -> str:
         step 10 17.5 loss 2.5 done    (a loose number before a named one)
     """
     text = phrase[0]
-    pairs = [_NumberAndName(*groups) for groups in re.findall(NUMBER_AND_NAME, text, re.IGNORECASE)]
+    matches = list(re.finditer(NUMBER_AND_NAME, text, re.IGNORECASE))
+    pairs = [_NumberAndName(*match.groups()) for match in matches]
     if _has_name_before(phrase.string, phrase.start() + len(pairs[0].number)):
         return text  # the names come first already
 
     # Find the first loss or other quantity. Its value is `number` or `following.number`.
-    for (number, percent, name), following in pairwise(pairs):
+    for match, ((number, percent, name), following) in zip(matches, pairwise(pairs), strict=False):
         if role_of(name) in ("step", "epoch"):  # "17.5 step 10 loss 2.5 done"
             return text
         if percent or not (is_loss(name) or role_of(name) in QUANTITIES):
             continue
+        before, after = text[: match.start()], text[match.end() :]
 
         # The user has chosen: name both numbers, which become the columns "loss" and "loss#2".
         if name in chosen or f"{name}#2" in chosen:
-            return text.replace(f"{number} {name}", f"{name} {number} {name}")
+            return f"{before}{name} {number} {name}{after}"
 
         # The numbers come first if the last word needs one, or if the loss would be an integer.
         if _is_metric(pairs[-1].name) or following.number.isdigit():
             return "".join(f" {pair.name}={pair.number}" for pair in pairs)
 
         # Otherwise the loss follows its name. The number before it is kept for a refusal.
-        return text.replace(f"{number} {name}", f", {LOOSE_NUMBER}={number}, {name}")
+        return f"{before}, {LOOSE_NUMBER}={number}, {name}{after}"
     return text
 
 

@@ -21,6 +21,7 @@ LINES = [
     "step 1 loss 2.5 f\x081 0.5",
     "step \u0661\u0660 loss 2.5 {0} {}",
     "step 1 " + "loss 2.5 " * 100,
+    "step 1: .2 loss .2 loss 0.4 done",  # its numbers can be equal
 ]
 
 
