@@ -298,7 +298,7 @@ def _has_name(table: Table, role: str, key: str) -> bool:
         return bool(is_measured) and not counts_up(values)
     if role == "step":
         is_whole = values is not None and not (values % 1).any()
-        if values is not None and counts_up(values):  # "Loss after 10 passes"
+        if values is not None and len(values) > 1 and counts_up(values):  # "Loss after 10 passes"
             return True
         return role_of(name) == "epoch" or (is_whole and not is_loss(name))
     return not is_loss(name)

@@ -69,3 +69,15 @@ def test_no_closing_line_hides_a_divergence(read, ending, closing):
     choices = {"ending": ending, "closing": closing.format(loss=0.08)}
     log = read(scripted_log(PLAINEST | choices).text)
     assert check(log, "bsp-nonconvex", f_star=0)[0].verdict is Verdict.FAILS
+
+
+def test_a_whole_final_loss_is_not_taken_for_the_step(tmp_path):
+    choices = {"layout": "sentence", "counter": "Epoch", "separator": "=", "ending": "grows"}
+    sample = scripted_log(PLAINEST | choices | {"closing": "Final loss: {loss}", "bad_points": 1})
+    assert sample.text.endswith("17000.0\n")
+    path = tmp_path / "run.log"
+    path.write_text(sample.text)
+
+    assert [len(sample.curves[0])] in (
+        [len(run) for run in points(log)] for _, log in advised_readings(path)
+    )
