@@ -28,7 +28,7 @@ def library_trials(names: Sequence[str] = ()) -> dict[int, Trial]:
         if names and trial.theorem not in names:
             continue
         executed = trial.with_fault()
-        if unknown_choice(executed):  # `theory verify` reports it
+        if unknown_choice(trial) or unknown_choice(executed):  # `theory verify` reports it
             continue
         stalest = executed.speeds == choices.STALEST_VIEWS  # the library never produces these
         if not stalest and (trial.control is None or trial.control.failing_check != "conditions"):

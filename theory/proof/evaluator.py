@@ -20,11 +20,20 @@ import sympy as sp
 from theory.common.choices import WARMUP_STEPS
 from theory.proof.facts import Facts, ProofError, Scope, SquareRoot, depends_on_step
 from theory.proof.forms import ONE, Atom, Base, Form, Inner, Norm, RootMeanSquare, Scalar, Vector
-from theory.proof.runs import Array, SimulatedRun, deviation, dot, mean, next_step, sq_norm
+from theory.proof.runs import (
+    Array,
+    SimulatedRun,
+    deviation,
+    dot,
+    largest_so_far,
+    mean,
+    next_step,
+    sq_norm,
+)
 from theory.proof.setting import ProofSetting
 from theory.symbols import LOCALS, workers
 
-TOLERANCE = 1e-11  # absolute; the quantities of a run are of order 1
+TOLERANCE = 1e-11  # relative to the size of a run, which is of order 1 in a generic one
 _MAX_MAGNITUDE = 1e5  # beyond this or its inverse, a coefficient could hide an error
 _OPERATIONS: dict[type, Callable[..., Any]] = {
     sp.Add: lambda *terms: sum(terms),
@@ -51,7 +60,7 @@ class Evaluator:
     def __init__(
         self, setting: ProofSetting, facts: Facts, run: SimulatedRun, *, is_generic: bool = True
     ) -> None:
-        self._is_generic = is_generic
+        self.is_generic = is_generic
         self.setting = setting
         self.facts = facts
         self.run = run
@@ -119,7 +128,7 @@ class Evaluator:
         return value
 
     def _refuse_if_generic(self, reason: str) -> None:
-        if self._is_generic:
+        if self.is_generic:
             raise ProofError(f"{reason} to be tested on runs")
 
     def _look_up(self, name: Base | Scalar) -> Array:
@@ -146,9 +155,16 @@ class Evaluator:
 
     def equal(self, left: Any, right: Any, where: Array | bool = True) -> bool:
         """Return whether two terms agree at all steps t < T, or at those in the mask `where`."""
-        difference = (self(left) - self(right))[..., (self.run.t < self.steps) & where, :, :]
-        scale = self.run.trial.options.get("scale", 1.0)
-        return bool((np.abs(difference) <= TOLERANCE * scale**2).all())
+        run = self.run
+        difference = np.abs(self(left) - self(right))
+        if self.is_generic:
+            unit = run.trial.options.get("scale", 1.0) ** 2
+        elif difference.shape[-2:] == (1, 1) and not isinstance(left, Vector):
+            unit = np.fmax(largest_so_far(run.query) ** 2, largest_so_far(self(left)))
+        else:
+            unit = np.fmax(largest_so_far(run.query), largest_so_far(run.g_applied))
+        agrees = difference <= TOLERANCE * unit
+        return bool(agrees[..., (run.t < self.steps) & where, :, :].all())
 
     def is_part_of(self, part: Any, stack: Any) -> bool:
         """Return whether `part` is `stack`, its mean or its deviation."""
@@ -215,7 +231,7 @@ class Evaluator:
                 repeated = draws[run.seed_index, run.t - (run.t >= event_step)]
                 masked["draws"] = np.broadcast_to(repeated, draws.shape)
             past = replace(run, trajectory=replace(run.trajectory, **masked))
-            in_past = Evaluator(self.setting, self.facts, past, is_generic=self._is_generic)
+            in_past = Evaluator(self.setting, self.facts, past, is_generic=self.is_generic)
             if not self.equal(vector, in_past(vector), run.t == t):
                 return False
         return True

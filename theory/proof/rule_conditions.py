@@ -76,7 +76,7 @@ def _no_short_round(ev: Evaluator, first: Atom, last: Atom) -> bool:
 def _all_zero_or_in(values: Array, known: Array) -> bool:
     """Return whether each entry of `values` is 0 or an entry of `known`, up to rounding."""
     distances = np.abs(values.reshape(-1, 1) - np.append(known, 0))
-    return bool((distances <= TOLERANCE).any(axis=1).all())
+    return bool((distances.min(axis=1) <= TOLERANCE * np.fmax(1, np.abs(values.ravel()))).all())
 
 
 @side_condition("earlier_value", text="{before} is 0 or an earlier value of {after}")

@@ -50,6 +50,11 @@ def sq_norm(u: Array) -> Array:
     return dot(u, u)
 
 
+def largest_so_far(u: Array) -> Array:
+    """Return the largest entry up to each step, which sets the size of rounding errors."""
+    return np.fmax.accumulate(np.abs(u).max(axis=(-2, -1), keepdims=True), axis=-3)
+
+
 def next_step(u: Array, steps: int = 1) -> Array:
     """Return the value `steps` steps later."""
     return np.roll(u, -steps, axis=-3)

@@ -100,6 +100,25 @@ def test_replica_drift_is_detected_under_bsp() -> None:
     assert "identity" in broken(trial, run)
 
 
+@pytest.mark.parametrize(
+    ("options", "lr"),
+    [
+        ({"radius": 1e6}, 0.2),
+        ({"sigma2": 1e8}, 0.2),
+        ({"L": 1e6}, 2e-7),
+        ({"radius": 1e-9, "sigma2": 1e-18}, 0.2),
+    ],
+)
+def test_the_identity_check_has_the_scale_of_the_run(options: dict, lr: float) -> None:
+    trial = Trial("bsp-sc-const", "iso", n=8, T=100, lr=lr, options=options)
+    assert not broken(trial)
+    assert "identity" in broken(trial, simulate(replace(trial, lr=lr * (1 + 1e-3))))
+
+
+def test_a_trial_may_keep_every_entry() -> None:
+    assert not broken(Trial("ef-sgd-nonconvex", "iso", 4, 100, 0.02, compressor="topk", k=10))
+
+
 def test_a_line_without_a_value_fails() -> None:
     run = simulate(SAMPLED)
     assert not broken(SAMPLED, run)

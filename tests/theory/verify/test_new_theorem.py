@@ -65,6 +65,15 @@ def test_a_long_run_is_verified_only_if_it_can_be_tested(tmp_path, least_steps, 
     assert "Traceback" not in done.stderr
 
 
+def test_a_theorem_with_a_constant_of_its_own_verifies(tmp_path):
+    source = example().replace(
+        "def derive", 'import sympy\n\nc = sympy.Symbol("cc", positive=True)\n\n\ndef derive'
+    )
+    done = verified(tmp_path, source.replace("<= 1,)", "<= 1, gam * L <= c)"), "--quick")
+
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_the_example_with_a_certificate_is_accepted():
     source = example()
     for old, new in WITH_A_CERTIFICATE.items():

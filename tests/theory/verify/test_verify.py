@@ -10,6 +10,7 @@ from theory.__main__ import main
 from theory.catalogue import THEOREMS
 from theory.communication.compressors import ERROR_BOUNDS
 from theory.proof.axioms import AXIOMS
+from theory.testbed import algorithms
 from theory.testbed.trial import NegativeControl, Trial
 from theory.verify import report as reporting
 from theory.verify.identities import IDENTITIES
@@ -91,7 +92,7 @@ def test_a_control_must_fail_at_its_own_check(trials: list[Trial]) -> None:
 def test_a_control_that_names_no_check_of_the_proof_is_a_failure(trials: list[Trial]) -> None:
     trials.append(replace(trials[0], control=NegativeControl("", "mixing", {"noise": "shared"})))
     (failure,) = quick().failures
-    assert "mixing was not made" in failure
+    assert all(word in failure for word in ("mixing", "independent", "caught_by"))
 
 
 @pytest.mark.slow
@@ -99,6 +100,28 @@ def test_the_seed_selects_the_runs_of_the_trials() -> None:
     once, again, other = (verify(NAME, quick=True, seed=seed).runs[0] for seed in (3, 3, 4))
     assert once.checks == again.checks != other.checks
     assert not set(once.trial.seed_range) & set(other.trial.seed_range)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("change", "word"),
+    [
+        ({"algorithm": algorithms.Server}, "instance"),
+        ({"algorithm": "server"}, "instance"),
+        ({"gossip": "choco"}, "Choco"),
+        ({"staleness": 0}, "Server"),
+        ({"compressor": "topk"}, "option k"),
+        ({"compressor": "topk", "k": 2, "gossip": "cta"}, "option gossip"),
+        ({"T": 2}, "short"),
+        ({"H": 7}, "divide"),
+        ({"problem": "nc"}, "mu"),
+        ({"lr": 2.5}, "conditions"),
+    ],
+)
+def test_a_mistake_in_a_trial_is_named(trials: list[Trial], change: dict, word: str) -> None:
+    trials.append(replace(trials[0], **change))
+    (failure,) = quick().failures
+    assert word in failure
 
 
 @pytest.mark.slow
