@@ -122,8 +122,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
     compressor, seed and layers. The rule's options are neither saved nor compared. Its state may
     hold arrays, CPU tensors, numbers, strings and NumPy generators, also in plain containers. Save
     frozen parameters, the scheduler, global variables and global random generators yourself, and
-    construct the scheduler before you load. In a state dict of version 0.8, kept layers are
-    restored as values, which ``+=`` leaves unchanged.
+    construct the scheduler before you load.
 
     Lightning and Hugging Face's Trainer must save and stop at multiples of the period, with a
     folder for each rank. Avoid their DDP: pass ``devices=1`` to Lightning, and no `use_cpu` to the
