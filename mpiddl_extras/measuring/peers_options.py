@@ -19,6 +19,7 @@ class PeersOptions(Options):
     @staticmethod
     def add_arguments(parser: Parser) -> None:
         """Declare the flags."""
+        parser.epilog = "`make peers` takes about half an hour, and the part text about two hours."
         add_json(parser)
         parser.add_argument("--only", type=parse_names, default=(), metavar="NAME,..",
             help="parts to run, from numpy, step, setup, memory, rules, gpt2, target, text, "

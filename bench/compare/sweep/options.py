@@ -79,7 +79,7 @@ class SweepOptions(Options):
             "Workers are simulated, so any number of ranks gives the same result; more ranks "
             "finish sooner. Each run is saved as it finishes. Repeat the command to resume, or "
             "change it to extend the sweep. The exit code is 3 if --time-limit leaves runs "
-            "unfinished."
+            "unfinished. The default sweep takes tens of CPU minutes."
         )
         add = parser.add_argument
         add("--problem", dest="problems", action="append", default=[], metavar="NAME",
@@ -99,7 +99,11 @@ class SweepOptions(Options):
             metavar="KIND,..",
             help="iid, sorted (by label), dirichlet:ALPHA or replicated; default: %(default)s",
         )
-        add_grid(parser)
+        add_grid(
+            parser,
+            "step sizes to try; default: by problem, and for your own 0.01,0.03,0.1,0.3,1, "
+            "divided by its smoothness L if that is known",
+        )
         add(
             "--scales",
             type=parse_step_sizes,
