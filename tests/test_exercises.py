@@ -69,6 +69,7 @@ def test_2_weights_reach_the_least_loss_of_unequal_clients():
 
 
 def test_3_asp_follows_the_last_worker():
+    """And a delay limits the step size; both exercises share one job."""
     # In place of the exercise's sleep, worker 0 waits until the others are `lead` steps ahead.
     def slowest(lead):
         wait = f"""
@@ -76,11 +77,22 @@ def test_3_asp_follows_the_last_worker():
             comm.send(None, dest=0)
         if comm.rank == 0 and t + {lead} < STEPS:
             comm.recv(source=1), comm.recv(source=2)"""
-        return f"time.sleep({edit_of(3)[0]})", wait
+        return "time.sleep(stalls[t, comm.rank])", wait
 
-    runs = {"ssp": ["ssp_server", slowest(2)], "asp": ["ssp_server --staleness inf", slowest(119)]}
+    added = re.search(r"add `(.*?)` below", lesson(3))[1]
+    pauses = "size=(STEPS, n))", f"size=(STEPS, n)); {added}"
+    runs = {
+        "ssp": ["ssp_server", pauses, slowest(2)],
+        "asp": ["ssp_server --staleness inf", pauses, slowest(119)],
+    }
+    for lr in re.findall(r"`LR = (\S+)`", lesson(3)):
+        runs[lr] = ["pipelined_allreduce --staleness 4", ("LR = 0.1", f"LR = {lr}")]
     demos = run_demos(4, runs)
-    assert has_numbers(answer(3), f"{demos['ssp'].error:.2f}", f"{demos['asp'].error:.1f}")
+
+    errors = f"{demos['ssp'].error:.2f}", f"{demos['asp'].error:.1f}"
+    assert has_numbers(answer(3), *errors, demos["ssp"].numbers("seconds")[1])
+    limit = demos["0.4"].numbers("the model diverges")[0]
+    assert has_numbers(answer(3), limit, round(demos["0.4"].error), f"{demos['0.3'].error:.2f}")
 
 
 MIXING = """
@@ -96,9 +108,14 @@ MIXING = """
 @pytest.mark.parametrize("ranks", sweep(quick=[4], full=[4, 8]))
 def test_4_mixing_contracts_and_only_cta_diverges(ranks):
     runs = {options: [f"dpsgd --period {options}"] for options in ("10", "12", "12 --atc")}
+    if ranks == 4:  # as in the exercise, which makes the run long enough to see it
+        for options in "12", "12 --atc":
+            runs[options].append(edit_of(4))
     demos = run_demos(ranks, runs | {"mixing": ["dpsgd", ("    x = xp.zeros(SIZE)\n", MIXING)]})
     assert has_numbers(answer(4), f"{demos['mixing'].numbers('factor')[0]:.3f}", ranks)
     assert [options for options in runs if "diverge" in demos[options].output] == ["12"]
+    if ranks == 4:
+        assert has_numbers(answer(4), round(demos["12"].error), f"{demos['12 --atc'].error:.2f}")
 
 
 def test_5_the_gap_of_random_k(tmp_path):
