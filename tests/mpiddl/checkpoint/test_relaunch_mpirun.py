@@ -55,7 +55,8 @@ def test_the_relaunch_loop_survives_two_kills_and_ends_as_serial_sgd(tmp_path):
 
 
 def test_the_guides_program_resumes_as_if_it_had_never_stopped(tmp_path):
-    program, *_ = blocks((ROOT / "docs/training.md").read_text("utf-8"), "python")
+    guide = (ROOT / "docs/training.md").read_text("utf-8")
+    program, *_ = blocks(guide.partition("## Train, save and resume")[2], "python")
 
     def losses(folder, epochs):
         (tmp_path / folder).mkdir(exist_ok=True)
