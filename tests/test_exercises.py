@@ -69,7 +69,6 @@ def test_2_weights_reach_the_least_loss_of_unequal_clients():
 
 
 def test_3_asp_follows_the_last_worker():
-    """And a delay limits the step size; both exercises share one job."""
     # In place of the exercise's sleep, worker 0 waits until the others are `lead` steps ahead.
     def slowest(lead):
         wait = f"""
@@ -85,6 +84,7 @@ def test_3_asp_follows_the_last_worker():
         "ssp": ["ssp_server", pauses, slowest(2)],
         "asp": ["ssp_server --staleness inf", pauses, slowest(119)],
     }
+    # The second exercise shares the job.
     for lr in re.findall(r"`LR = (\S+)`", lesson(3)):
         runs[lr] = ["pipelined_allreduce --staleness 4", ("LR = 0.1", f"LR = {lr}")]
     demos = run_demos(4, runs)
