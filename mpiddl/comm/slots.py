@@ -6,6 +6,7 @@ Short   One barrier instead of two: a rank sums all slots and publishes its resu
         that is already published. If ranks share cores, most of them copy.
 Long    The vector passes in chunks, and two ranks share a slot: each copies one half in and adds
         its other half, which costs a third barrier but saves memory traffic.
+Two     On two ranks, each passes on one half of a long vector, and gets its sum back in the slot.
 Views   Are cached by vector size. After a context switch, making one takes microseconds.
 Source  Graham & Shipman, "MPI support for multi-core architectures: optimized shared memory
         collectives", EuroPVM/MPI 2008 (sharded reduction).
@@ -75,6 +76,8 @@ class Slots:
             return self._replicated(x, out, divisor)
         if x.nbytes <= self._medium_bytes:
             return self._sharded(x, out, divisor)
+        if self.size == 2:
+            return self._swapped(x, out, divisor)
         return self._paired(x, out, divisor)
 
     def _replicated(self, x: Array, out: Array, divisor: int) -> Steps:
@@ -128,6 +131,27 @@ class Slots:
         slot = slots[self.index, : x.size]
         return slot, result[shard], result, *self._sum.levels(slots[:, shard])
 
+    def _swapped(self, x: Array, out: Array, divisor: int) -> Steps:
+        step = self._chunk_bytes // x.itemsize
+        for start in range(0, x.size, step):
+            chunk = x[start : start + step]
+            result = out[start : start + step]
+            passed, own_slot, kept, other_slot = self._cached(Slots._swapped_views, chunk)
+            own_slot[...] = chunk[passed]
+            yield
+
+            divide(np.add(other_slot, chunk[kept], result[kept]), divisor)
+            other_slot[...] = result[kept]
+            yield
+
+            result[passed] = own_slot
+
+    def _swapped_views(self, x: Array) -> Any:
+        slots = self._slots.view(x.dtype)
+        me, other = self.index, 1 - self.index
+        passed, kept = _shard(x, other, 2), _shard(x, me, 2)
+        return passed, slots[me, : x[passed].size], kept, slots[other, : x[kept].size]
+
     def _paired(self, x: Array, out: Array, divisor: int) -> Steps:
         step = self._chunk_bytes // x.itemsize
         add = np.add
@@ -138,13 +162,10 @@ class Slots:
             copied[...] = chunk[first]
             yield
 
-            if self.size == 2:
-                add(added, chunk[second], shard)
-            else:
-                add(added, chunk[second], added)
-                yield
-                for operands in additions:
-                    add(*operands)
+            add(added, chunk[second], added)
+            yield
+            for operands in additions:
+                add(*operands)
             divide(shard, divisor)
             yield
 
