@@ -142,7 +142,8 @@ class Replay(Draws):
             gradient_draws(senders, self.oracle)[0],
             compressor_draws(senders, D)[0],
         )
-        self.pushes = None if trial.staleness is None else arrival_schedules(trial)[0].worker
+        has_pushes = isinstance(trial.algorithm, algorithms.Server)
+        self.pushes = arrival_schedules(trial)[0].worker if has_pushes else None
 
     def index(self, worker: int, step: int) -> tuple[int, int] | None:
         """Return where the trial has this gradient; a server numbers them in order of arrival."""

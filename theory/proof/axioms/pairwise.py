@@ -106,6 +106,6 @@ def _pair_averages(ev: Evaluator, before: Vector, after: Vector) -> bool:
         return False
     pairs = (eye[i] - eye[j] for i, j in edges(run.trial.topology, run.trial.n))
     # With d = e_i - e_j, the matrix I - d d' / 2 averages workers i and j.
-    matrices = [eye - np.outer(d, d) / 2 for d in pairs]
+    matrices = [eye - np.outer(d, d) / 2 for d in pairs] or [eye]  # one worker has no pair
     has_stepped = ev.equal(before, deviation(run.x - run.lr / run.trial.n * run.g_applied))
     return has_stepped and maps_by_any(ev, matrices, before, after)
