@@ -186,8 +186,8 @@ LATE_BUGS = {
     "all-reduce loses an update": (
         "Synchronous SGD",
         "architecture/allreduce.py",
-        "self.averager.start(self.bucket.delta,",
-        f"self.averager.start(self.bucket.delta * (clock < {LATE} or self.averager.comm.rank > 0),",
+        "self.averager.start(update,",
+        f"self.averager.start(update * (clock < {LATE} or self.averager.comm.rank > 0),",
     ),
     "server ignores a worker": (
         "ASP",
@@ -231,9 +231,7 @@ def test_the_recursion_notices_a_small_leak(monkeypatch):
 
 
 def test_a_library_that_raises_fails_its_row_with_the_message(monkeypatch):
-    edit = edited(
-        "architecture/allreduce.py", "start(self.bucket.delta,", "start(self.bucket.delta / 0,"
-    )
+    edit = edited("architecture/allreduce.py", "start(update,", "start(update / 0,")
     edit(monkeypatch, "Synchronous SGD")
     with pytest.warns(RuntimeWarning, match="divide"):
         wrong = wrong_exponents("Synchronous SGD")
