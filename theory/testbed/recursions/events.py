@@ -67,8 +67,9 @@ def simulate_arrivals(
 
     while len(pushes) < steps:
         # Every waiting worker that is not too far ahead reads the model and starts.
+        slowest = min(clock_of)
         for worker in sorted(waiting):
-            if clock_of[worker] - min(clock_of) <= staleness:
+            if clock_of[worker] - slowest <= staleness:
                 waiting.remove(worker)
                 read[worker] = len(pushes)
                 heapq.heappush(running, (now + durations(worker, clock_of[worker]), worker))

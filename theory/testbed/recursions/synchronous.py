@@ -32,47 +32,62 @@ def run(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
     exchanges = [*range(trial.warmup), *range(trial.warmup + trial.H - 1, trial.T, trial.H)]
     matrix_at = {t: matrices[index % len(matrices)] for index, t in enumerate(exchanges)}
 
-    # What is recorded: the models before each step, the gradients and the mean momentum.
-    models = np.empty((trial.seeds, trial.T + 1, trial.n, oracle.d))
-    g = np.zeros((trial.seeds, trial.T, trial.n, oracle.d))
-    pending = np.zeros((trial.seeds, trial.T + 1, oracle.d))
+    # What is recorded: the models before each step, the gradients and the mean momentum. During
+    # the loop, the step is the first index, since contiguous slices are faster.
+    shape = (trial.seeds, trial.n, oracle.d)
+    draws = np.ascontiguousarray(draws.swapaxes(0, 1))
+    models = np.empty((trial.T + 1, *shape))
+    g = np.zeros((trial.T, *shape))
+    pending = np.zeros((trial.T + 1, trial.seeds, oracle.d))
     if compresses := trial.compressor != "identity":
         u = compressor_draws(trial, oracle.d)
-        inputs, errors = np.zeros((2, *g.shape))
-        residuals = np.zeros_like(models)
+        inputs = np.zeros(g.shape)
+        residuals = np.zeros(models.shape)
 
-    x = s = models[:, 0] = trial.initial_models(oracle)
-    m = d = e = np.zeros_like(x)
+    x = s = models[0] = trial.initial_models(oracle)
+    m = d = e = zero = np.zeros(shape)
+    takes_steps = not trial.only_averages
+    mixes_first = trial.gossip == choices.MIX_THEN_STEP
     for t, gam in enumerate(step_sizes):
-        if not trial.only_averages:
-            g[:, t] = oracle.stochastic_grads(models[:, max(t - trial.delay, 0)], draws[:, t])
-        m = trial.momentum * m + g[:, t] if trial.momentum else g[:, t]
+        gradient = zero
+        if takes_steps:
+            gradient = g[t] = oracle.stochastic_grads(models[max(t - trial.delay, 0)], draws[t])
+        m = trial.momentum * m + gradient if trial.momentum else gradient
         if trial.momentum:
-            pending[:, t + 1] = gam * trial.momentum / (1 - trial.momentum) * m.mean(axis=1)
+            pending[t + 1] = gam * trial.momentum / (1 - trial.momentum) * m.mean(axis=1)
 
         w = matrix_at.get(t)
+        step = gam * m
         if not compresses:
-            if w is not None and trial.gossip == choices.MIX_THEN_STEP:
-                x = w @ x - gam * m
+            if w is None:
+                x = x - step
             else:
-                x = x - gam * m if w is None else w @ (x - gam * m)
+                x = w @ x - step if mixes_first else w @ (x - step)
         elif w is None:
-            d = d + gam * m
+            d = d + step
             x = s - d
-            residuals[:, t + 1] = e
+            residuals[t + 1] = e
         else:
-            p = d + gam * m + trial.residual_weight * e
+            p = inputs[t] = d + step + trial.residual_weight * e
             sent = compress(trial.compressor, trial.k, p, u[:, t])
             x = s = w @ (s - sent)
-            d = np.zeros_like(x)
-            e = residuals[:, t + 1] = p - sent
-            inputs[:, t], errors[:, t] = p / gam, -e / gam
-        models[:, t + 1] = x
+            d = zero
+            e = residuals[t + 1] = p - sent
+        models[t + 1] = x
 
+    models, g, pending = map(_by_seed, (models, g, pending))
     y = models[:, np.maximum(np.arange(trial.T) - trial.delay, 0)]
     v = np.einsum("stid->std", models) / trial.n - pending
     if not compresses:
         return Trajectory(y, g, v)
+
+    sizes = np.asarray(step_sizes)[:, None, None]
+    inputs, residuals = _by_seed(inputs) / sizes, _by_seed(residuals)
     if trial.residual_weight:
         return Trajectory(y, g, v - residuals.mean(axis=2), residuals=residuals, inputs=inputs)
+    errors = -residuals[:, 1:] / sizes * np.isin(range(trial.T), exchanges)[:, None, None]
     return Trajectory(y, g, v, decompressed=g + errors, inputs=inputs)
+
+
+def _by_seed(by_step: NDArray[Any]) -> NDArray[Any]:
+    return np.ascontiguousarray(by_step.swapaxes(0, 1))
