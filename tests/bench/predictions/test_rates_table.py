@@ -17,6 +17,7 @@ from theory.curves.guarantees import select_for_any_order
 from theory.curves.measures import _steps_of_v, measure
 from theory.curves.orders import ArrivalOrder, largest_lead
 from theory.rates.table import Combination, rows
+from theory.testbed.algorithms import Choco, Synchronous
 
 pytestmark = pytest.mark.slow
 
@@ -32,8 +33,9 @@ OFF = {"H": 1, "tau": 0, "mom": 0, "lam": 0, "delta": 1, "omega": 0}
 def variants(setting, result):
     """Yield the variants that an entry describes, with the mechanisms that its theorem names."""
     fields = THEOREMS[result.theorem].setting.trial_fields
+    is_choco = isinstance(THEOREMS[result.theorem].setting.algorithm, Choco)
     synchronization = {"BSP": "bsp", "SSP": "ssp:2", "ASP": "asp", "local SGD": "local:2"}
-    graph = "ring,gamma=0.05" if fields.get("gossip") == "choco" else "ring"
+    graph = "ring,gamma=0.05" if is_choco else "ring"
     asynchronous = setting.synchronization == "ASP"
     architectures = {
         "PS": "ps:servers=1" if {"IID data", "one server"} & {*result.remarks} else "ps:servers=2",
@@ -48,7 +50,7 @@ def variants(setting, result):
     channel = channel.get(setting.compression, "identity")
     if "random-k without error feedback" in result.remarks:
         channel = "randk:0.5"
-    elif fields.get("gossip") == "choco":
+    elif is_choco:
         channel = f"diff+{channel}"
     elif result.theorem == "diana":
         channel = f"diana+{channel}"
@@ -68,11 +70,15 @@ def planned(text, iid=False):
 def mechanisms(theorem, off):
     """Return what distinguishes a theorem's recursion from synchronous SGD, but for those `off`."""
     fields, found = theorem.setting.trial_fields, set(theorem.setting.parameters) - {"sigma2", "a"}
+    algorithm = theorem.setting.algorithm
     compressor = {"topk": "delta", "qsgd": "unbiased"}.get(fields.get("compressor"))
     return found - off | {
         compressor,
         fields.get("topology") and "lam",
         fields.get("gossip"),
+        type(algorithm)
+        if "topology" in fields and not isinstance(algorithm, Synchronous)
+        else None,
     } - off - {None}
 
 

@@ -94,7 +94,7 @@ def run_compressed_gossip(trial: Trial, oracle: Problem, xi: NDArray[Any]) -> Tr
 
         errors[:, t] = e
         pending = step_sizes[t] * trial.momentum / (1 - trial.momentum)
-        virtual[:, t + 1] = (x - pending * m if pending else x).mean(axis=1)
+        virtual[:, t + 1] = np.einsum("sid->sd", x - pending * m if pending else x) / trial.n
 
     if not is_choco:
         decompressed = g + errors / step_sizes[:, None, None]
@@ -124,7 +124,7 @@ def run_tracking(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajecto
             corrected = 2 * x - unmixed - gam * g[:, t] if t else x - gam * g[:, t]
             unmixed = x - gam * g[:, t]
             x = w @ corrected
-        virtual[:, t + 1] = x.mean(axis=1)
+        virtual[:, t + 1] = np.einsum("sid->sd", x) / trial.n
     return Trajectory(queries, g, virtual)
 
 

@@ -37,21 +37,23 @@ def run_ssp(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
     reads = [visible_updates(trial, seed, d) for seed in trial.seed_range]
     order, visible = map(np.stack, zip(*reads, strict=True))
 
-    # sums[:, t, i] is the sum of worker i's first t gradients.
-    y, g = np.empty((2, trial.seeds, trial.T, n, d))
+    # sums[:, t, i] is the sum of worker i's first t gradients. Flat indices into it are faster.
     sums = np.zeros((trial.seeds, trial.T + 1, n, d))
+    rows = sums.reshape(-1, d)
+    first_entries = np.arange(n * d).reshape(n, d) + sums[0].size * seeds[:, None, None]
+    own_rows = order.T + seeds * (trial.T + 1) * n
+    points, gradients = np.empty((2, trial.T * n, trial.seeds, d))
     x0 = oracle.x0
-    rounds, workers = np.divmod(order.T, n)
-    seed_axis, worker_axis, entry_axis = np.ix_(seeds, np.arange(n), np.arange(d))
 
     # Follow the reads in the order in which they happen, for all seeds at once.
-    for read, t, i in zip(order.T, rounds, workers, strict=True):
-        included = sums[seed_axis, visible[seeds, read], worker_axis, entry_axis]
-        point = x0 - trial.lr * (included.sum(axis=1) / n)
-        gradient = oracle.stochastic_grads(point[:, None], draws[seeds, t])[seeds, i]
-        y[seeds, t, i] = point
-        g[seeds, t, i] = gradient
-        sums[seeds, t + 1, i] = sums[seeds, t, i] + gradient
+    for k, (read, t, i) in enumerate(zip(order.T, *np.divmod(order.T, n), strict=True)):
+        included = sums.take(visible[seeds, read] * (n * d) + first_entries)
+        point = points[k] = x0 - trial.lr * (np.einsum("sid->sd", included) / n)
+        gradients[k] = oracle.stochastic_grads(point[:, None], draws[seeds, t])[seeds, i]
+        rows[own_rows[k] + n] = rows.take(own_rows[k], axis=0) + gradients[k]
+
+    at = np.argsort(order).reshape(-1, trial.T, n), seeds[:, None, None]
+    y, g = points[at], gradients[at]
     return Trajectory(y, g, oracle.x0 - trial.lr * sums.mean(axis=2))
 
 

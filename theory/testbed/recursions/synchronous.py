@@ -46,6 +46,7 @@ def run(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
 
     x = s = models[0] = trial.initial_models(oracle)
     m = d = e = zero = np.zeros(shape)
+    momentum_share = trial.momentum / (1 - trial.momentum) / trial.n
     takes_steps = not trial.only_averages
     mixes_first = trial.gossip == choices.MIX_THEN_STEP
     for t, gam in enumerate(step_sizes):
@@ -54,7 +55,7 @@ def run(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
             gradient = g[t] = oracle.stochastic_grads(models[max(t - trial.delay, 0)], draws[t])
         m = trial.momentum * m + gradient if trial.momentum else gradient
         if trial.momentum:
-            pending[t + 1] = gam * trial.momentum / (1 - trial.momentum) * m.mean(axis=1)
+            pending[t + 1] = np.einsum("sid->sd", m) * (gam * momentum_share)
 
         w = matrix_at.get(t)
         step = gam * m
@@ -84,7 +85,8 @@ def run(trial: Trial, oracle: Problem, draws: NDArray[Any]) -> Trajectory:
     sizes = np.asarray(step_sizes)[:, None, None]
     inputs, residuals = _by_seed(inputs) / sizes, _by_seed(residuals)
     if trial.residual_weight:
-        return Trajectory(y, g, v - residuals.mean(axis=2), residuals=residuals, inputs=inputs)
+        v -= np.einsum("stid->std", residuals) / trial.n
+        return Trajectory(y, g, v, residuals=residuals, inputs=inputs)
     errors = -residuals[:, 1:] / sizes * np.isin(range(trial.T), exchanges)[:, None, None]
     return Trajectory(y, g, v, decompressed=g + errors, inputs=inputs)
 
