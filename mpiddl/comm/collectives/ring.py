@@ -38,9 +38,20 @@ from mpiddl.comm.engine import Task
 
 @allreduces.register("ring")
 def allreduce(
-    comm: Communicator, x: Array, tag: int = 0, *, mean: bool = False, out: Array = None
+    comm: Communicator,
+    x: Array,
+    tag: int = 0,
+    *,
+    mean: bool = False,
+    out: Array = None,
+    source: Array = None,
 ) -> Task[None]:
-    """Sum or average x (b,) over all ranks, in place or into a separate `out` (b,)."""
+    """Sum or average x (b,) over all ranks, in place or into a separate `out` (b,).
+
+    With `source` (b,), that is summed instead, and x is only the result.
+    """
+    if source is not None:
+        x, out = source, x
     return run(steps, comm, x, tag, mean=mean, out=out)
 
 

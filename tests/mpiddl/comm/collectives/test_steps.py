@@ -95,3 +95,14 @@ def test_the_plans_of_a_long_ring_are_not_all_kept():
         next(ring.allreduce(comm, np.zeros(1000)))
     gc.collect()
     assert sys.getallocatedblocks() - before < 1_500_000
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_the_ring_sums_a_source_into_x(size):
+    sources = np.arange(size * 7.0).reshape(size, 7)
+    kept, results = sources.copy(), np.zeros_like(sources)
+    Simulator(size).run(
+        lambda comm, _: ring.allreduce(comm, results[comm.rank], source=sources[comm.rank])
+    )
+    assert (results == kept.sum(axis=0)).all()
+    assert (sources == kept).all()
