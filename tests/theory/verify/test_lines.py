@@ -212,7 +212,9 @@ def test_rounding_in_a_coefficient_is_no_false_line(monkeypatch):
 
 def test_the_error_rate_counts_the_lines(monkeypatch):
     level = error_rate.false_alarm_level()
-    monkeypatch.setattr(error_rate, "FALSE_ALARM", error_rate.ERROR_RATE / 4 / len(THEOREMS))
+    monkeypatch.setattr(
+        error_rate.verdict, "FALSE_ALARM", error_rate.ERROR_RATE / 4 / len(THEOREMS)
+    )
     assert error_rate.false_alarm_level() == pytest.approx(level / 2, rel=0.01)
 
 
