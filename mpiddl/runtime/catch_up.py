@@ -8,11 +8,11 @@ Cost    one uncounted all-reduce of the model, and only if a worker is outdated
 
 from collections.abc import Sequence
 
-from mpiddl.architecture.pairwise import Pairwise
 from mpiddl.arrays import namespace
 from mpiddl.comm.engine import Task
 from mpiddl.core import Core
 from mpiddl.event_log import CATCH_UP_LOG
+lazy from mpiddl.architecture.pairwise import Pairwise
 
 # A worker with this share of the most rounds is up to date. Requiring all of them would often leave
 # a single model, which is noisier than a mean and leans towards its worker's data.
