@@ -1,4 +1,8 @@
-"""The setting that `--only fastest` asks for. For rank 0."""
+"""The setting that `--only fastest` asks for. For rank 0.
+
+If no step size lowers the loss of a user's problem with all eight seeds, the first three are tried.
+With --grid, a recipe tries those step sizes beside its default, unless its `rate` is given.
+"""
 
 import warnings
 from dataclasses import replace

@@ -2,6 +2,9 @@
 
 A job is refused only if what it certainly needs does not fit. If its estimated peak may not fit, it
 gets a warning. The fixed costs are measured: see "Memory of the bench" in docs/performance.md.
+
+The ranks of a host share a data set if they can open each other's /proc files. A container for each
+rank prevents that, as can happen with Apptainer. Each rank then needs up to 24 bytes for an entry.
 """
 
 import socket

@@ -8,6 +8,11 @@
 
 Ranks are numbered from 0, or from 1 if the edges name n and not 0.
 `mpiddl.system.inputs.graphs` reads the file formats.
+
+A repeated edge counts once, and must repeat its weight. Self-loops without weights change nothing.
+The first line may be the number of nodes. A first line `0,1` is an edge unless the other lines rule
+that out; the header `source,target` avoids the doubt. A matrix that is stochastic up to its printed
+precision, or to float32, is rescaled: three weights of 0.333 become 1/3.
 """
 
 from dataclasses import dataclass, replace

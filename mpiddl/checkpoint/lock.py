@@ -1,6 +1,10 @@
 """One job at a time writes to a checkpoint folder.
 
 Rank 0 holds the lock of system/locks.py until training ends. Readers take no lock.
+
+Without `flock`, as on Lustre mounted without that option, nothing stops two jobs from saving to one
+folder. Lustre's `localflock`, and NFS's `nolock` and `local_lock`, keep out only jobs on the same
+host. On NFSv3, a dead host keeps its lock until it restarts, and the error says what to do.
 """
 
 import os

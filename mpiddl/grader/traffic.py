@@ -3,6 +3,12 @@
 mpi4py names its parameters alike in all methods, so a signature says what a call sends and to whom.
 The methods are wrapped in mpi4py's own classes, which covers every communicator and window.
 A right program must compute the same with and without the wrappers.
+
+Counts    A message counts as its data plus `HEADER_BYTES`, and a collective as a direct message to
+          each rank that needs the data. A Python number counts as 8 bytes. What is sent only once
+          is free. A link with under 1 % of a rank's bytes does not count as a peer.
+Requests  With --entries or a limit, a program fails if it changes an Isend's buffer before Wait, or
+          never completes a nonpersistent request. An Irecv then fills its buffer only at Wait.
 """
 
 import ctypes

@@ -2,6 +2,10 @@
 
 The stream may change between calls: Lightning wraps a model on one and trains it on another. The
 progress thread has no stream of its own, and continues on that of the latest call.
+
+A change of stream waits once for the previous one. `Trainer` takes its buffers from the allocator
+that is current in its constructor, and returns them only when no kernel of another stream needs
+them.
 """
 
 from collections.abc import Callable, Iterator

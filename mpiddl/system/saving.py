@@ -1,6 +1,10 @@
 """The writer of all files that a command saves. A full disk or Ctrl-C keeps what was there.
 
 The content goes to a temporary file, which takes the place of the old one when it is complete.
+
+Pipes, devices and files that cannot be renamed are written directly. Permissions are kept, and a
+write-protected file is refused, except for root. Commands test that before the work starts, except
+for numbered models and the traces of replays.
 """
 
 import errno

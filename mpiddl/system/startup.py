@@ -2,6 +2,10 @@
 
 Importing `mpi4py.MPI` calls MPI_Init, and a script may do that itself. So `import mpiddl` installs
 an import hook, which runs these checks just before.
+
+If /dev/shm is too small, the hook moves Open MPI's buffers to the temporary folder, or sets
+UCX_TLS=^posix for MPICH. By the sizes below, Docker's 64 MB fit about 22 ranks of Open MPI. They
+fit 12 of MPICH, and 62 with that setting.
 """
 
 import atexit

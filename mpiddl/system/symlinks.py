@@ -1,4 +1,11 @@
-"""Symbolic links among output files. Writing through one would change a file in another folder."""
+"""Symbolic links among output files. Writing through one would change a file in another folder.
+
+Replaced  A link inside a result, sweep or checkpoint folder is read and then replaced, so `keep`
+          does not retain a linked state folder. A link as a trace, or as the file of
+          `launch --save`, is replaced too. Its target is left alone.
+Followed  `theory prove --save` and training logs follow a link to a file of their own kind.
+Refused   A link as a sweep's runs/, or as the plot of `theory check`.
+"""
 
 from pathlib import Path
 

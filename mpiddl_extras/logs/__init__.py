@@ -34,7 +34,10 @@ Unequal models  Each gradient is taken at its worker's model. grad_norm2 is the 
 Timing          If results depend on it, a row has each worker's latest record, and their mean step.
 `weight=`       Means are weighted, and n above is (sum w)^2 / sum w^2. If the weights differ, the
                 column `effective_workers` holds it, and `theory` reads that for `workers`.
-                sigma2 / n is the noise of the weighted mean, also with unequal batches.
+                sigma2 / n is the noise of the weighted mean, also with unequal batches. A theorem
+                gets the next whole n, with sigma2 scaled to keep sigma2 / n. If it has n in other
+                terms too, it gets n rounded down. `check` refuses the asynchronous theorems. A log
+                that was begun without the column has its number in `workers`.
 PyTorch         `lr` is that of the first parameter group. The gradient is that of a whole
                 accumulated step, before clipping, compression and weight decay. It is unscaled, for
                 which `GradScaler.scale` is wrapped; a worker with an overflow gives none. Only
@@ -43,6 +46,7 @@ PyTorch         `lr` is that of the first parameter group. The gradient is that 
                 `--log bsp.csv`, a second DDP model is logged to bsp-2.csv.
 Resuming        The first new row replaces those from its step on. `load_state_dict` restarts
                 seconds and bytes. A log that was begun without a column continues without it.
+Full disk       Rows wait in memory, and are written once there is space.
 Divergence      The last loss is nan if a worker raises `Diverged`, or closes with NaN weights.
                 Writing it while rank 0 is busy needs THREAD_MULTIPLE. After another exception it is
                 written only if rank 0's weights or loss show the divergence.

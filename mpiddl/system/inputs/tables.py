@@ -5,6 +5,12 @@
 
 Text is Unicode. The separator, decimal mark, header and index columns are detected. Anything
 skipped that could have been data gets a notice; anything ambiguous raises ConfigurationError.
+
+Years or evenly spaced numbers are column names if they are unlike the rows below.
+
+A table may have `MAX_COLUMNS` columns, `MAX_LINE` characters in a line, and 131,072 in a CSV cell.
+A category may have 10,000 characters, and a layer's shape 400. For JSON, fields.py limits the
+commas and opening brackets to 5,000,000. In a log, that limit is on objects and lists.
 """
 
 import csv

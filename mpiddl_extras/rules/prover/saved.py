@@ -1,4 +1,22 @@
-"""A certificate as JSON. Nothing in it is believed: its numbers are only evidence for the check."""
+"""A certificate as JSON. Nothing in it is believed: its numbers are only evidence for the check.
+
+`theory prove --save` writes a list with one entry for each rule. An entry has these keys:
+
+format, rule  `FORMAT`, and the rule's name
+options       losses (default: strongly convex), L, mu, workers, graph, compressor, dimension, and
+              optionally eigenvalues
+theorem       sentences for a reader, which a check ignores
+
+Its inequalities depend on the class of losses:
+
+strongly convex  `steps` for the step sizes, `rate`, `bound`, and optionally the least `floors`
+mu is "any"      `decay`, and the printed `bound`
+other losses     `largest` for the largest step size, the printed `bound`, `between` for step sizes
+                 between these, and `at_step` for --lr
+
+An inequality for one positive mu has step_size, smallest_step, rate, lyapunov and multipliers. Any
+other has step_size, levels and sharper, and the last two hold fractions, such as "3/8".
+"""
 
 import re
 from collections.abc import Callable, Mapping, Sequence

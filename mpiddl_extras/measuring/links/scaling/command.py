@@ -1,5 +1,7 @@
 """Run the experiment row by row. Rank 0 prints and saves each row as it finishes.
 
+The duration is first estimated as if no communication were hidden, so it tends to be too high.
+
 The result is scaling.json in a new folder under out/, unless --json names a file. With Matplotlib,
 a figure whose name ends in -speed-up.png is saved beside it. The file describes the machine, and
 has these keys:

@@ -1,6 +1,8 @@
 """Save the rules that have ended, so that an interrupted command loses only the running ones.
 
 The files have names of their own. They never replace a complete result, nor pass for one.
+
+Under mpirun, a rule is saved only once those that run beside it have finished too.
 """
 
 import sys
