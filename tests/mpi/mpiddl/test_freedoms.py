@@ -120,13 +120,15 @@ def test_a_problem_and_components_use_their_freedoms(comm, entries, components):
 def write_is_distorted(comm, variant, step, entries=SHORT):
     """Return whether a write gives another model than a trainer that starts from it.
 
-    Only a write before the first step can be compared with gradients.
+    Only a write before the first step can be compared with gradients. Some variants move a model
+    without them, such as `signs`, so the other trainer is put back to its start at the same step.
     """
     written = weights(entries, shift=1)
     scale = float(step == 0)
+    write = assigning(written, step)
     with freedoms.using(FREEDOMS):
-        found = train(comm, variant, weights(entries), assigning(written, step), scale)
-    expected = flat(written) if step == STEPS else train(comm, variant, written, scale=scale)
+        found = train(comm, variant, weights(entries), write, scale)
+    expected = train(comm, variant, written, write, scale)
     is_worker = comm.rank < comm.size - variant.architecture.servers
     return anywhere(comm, is_worker and not np.allclose(found, expected, 0, 1e-10))
 
@@ -156,6 +158,8 @@ def test_a_write_that_is_refused_would_be_distorted(comm, text, monkeypatch):
         write_is_distorted(comm, variant, step=0)
     monkeypatch.setattr(param_writes, "keeps_writes", lambda variant: True)
     assert write_is_distorted(comm, variant, step=0)
+    if "gossip" not in text:  # gossip between equal models changes nothing
+        assert write_is_distorted(comm, variant, step=2)
 
 
 def sharpness_aware(rank, step, x):

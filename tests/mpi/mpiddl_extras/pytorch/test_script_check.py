@@ -110,6 +110,8 @@ def deviation_and_warnings(comm, text, setting, outer=None):
 @pytest.mark.parametrize("name", RUNNABLE)
 def test_each_setting_takes_effect_or_draws_one_warning(comm, name):
     variant = recipes[name]()
+    if getattr(variant.architecture, "backup", 0) >= comm.size:
+        pytest.skip("a backup worker needs another one")
     for setting in SETTINGS:
         deviation, messages = deviation_and_warnings(comm, name, setting)
         if messages:
