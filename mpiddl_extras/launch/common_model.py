@@ -46,6 +46,7 @@ class Save:
     site: int = 0
     is_own: bool = False  # whether it held the worker's own weights, and not the common ones
     writers: frozenset[str] = frozenset()  # the libraries that wrote a file while it held those
+    is_common: bool = False  # whether the common model was shown for it
     is_reloaded: bool = False  # whether the script has loaded weights since, as to restore a backup
 
 
@@ -165,7 +166,7 @@ class CommonModel:
             is_replaced = self._views or state.pending_load or state.loads.counts
             is_own = differs and not is_replaced
             writers = self.last_save.writers if is_own and self.has_saved_own() else frozenset()
-            self.last_save = Save(steps, site, is_own, writers)
+            self.last_save = Save(steps, site, is_own, writers, is_common=bool(self._views))
             return is_own
         if site == self.last_save.site and self.last_save.step < steps:
             self.last_save = Save()

@@ -283,7 +283,7 @@ def _patch_looks(manager: SessionManager) -> None:
         return original_cpu(module)
 
     _install(nn.Module, state_dict=state_dict, train=train, cpu=cpu)
-    torch.save = save
+    torch.save = torch.serialization.save = save  # pickle looks for it in its module
 
 
 def _patch_safetensors(manager: SessionManager) -> None:

@@ -39,6 +39,7 @@ class FinalSave(NamedTuple):
     step: int
     is_own: bool
     is_final: bool  # whether it held the worker's own weights after its last step, not as a backup
+    is_result: bool  # whether it held the common model after the last step
     writers: frozenset[str]
     has_optimizer_state: bool
 
@@ -50,7 +51,8 @@ class FinalSave(NamedTuple):
         has_state = common.step_of_optimizer_state == save.step
         is_backup = save.is_reloaded and not save.writers
         is_final = common.has_saved_own() and not is_backup
-        return cls(save.step, save.is_own, is_final, save.writers, has_state)
+        is_result = save.is_common and save.step == session.exchange.steps
+        return cls(save.step, save.is_own, is_final, is_result, save.writers, has_state)
 
 
 def summary(session: DDPSession) -> str:
@@ -143,8 +145,11 @@ def report_save(session: DDPSession, own: FinalSave) -> str:
 def _loses_steps(saves: list[FinalSave]) -> bool:
     """Return whether the script has taken away one worker's own model as its result.
 
-    If every worker has taken its own, it has not if none wrote that, or if each wrote a checkpoint.
+    It has not if a worker's last save held the common model. If every worker has taken its own, it
+    has not if none wrote that, or if each wrote a checkpoint.
     """
+    if any(save.is_result for save in saves):
+        return False
     if not all(save.is_final for save in saves):
         return any(save.is_final for save in saves)
     write_alike = len({save.writers for save in saves}) == 1

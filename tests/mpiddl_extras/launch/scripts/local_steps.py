@@ -4,6 +4,7 @@ These tests share the job of checks.py.
 """
 
 import io
+import pickle
 import re
 import time
 import warnings
@@ -17,6 +18,7 @@ import torch.distributed as dist
 import torch.distributed.checkpoint as dcp
 from torch.nn.parallel import DistributedDataParallel as DDP
 
+from mpiddl.runtime.replicas import CHECK_INTERVAL
 from mpiddl_extras.launch import final_save
 from tests.mpiddl_extras.launch.scripts.checks import (
     DILOCO,
@@ -287,6 +289,39 @@ def test_own_final_models_fail_the_job_unless_they_are_checkpoints(writers, with
 
     with pytest.raises(SystemExit, match="2") if fails else nullcontext():
         run(script, "local:2")
+
+
+def test_own_checkpoints_may_precede_an_export_of_the_common_model():
+    def script():
+        model = DDP(network())
+        steps(model, optimizer := adam(model), batches(3))
+        torch.save([model.state_dict(), optimizer.state_dict()], io.BytesIO())
+        dist.barrier()
+        return RANK == 0 and saved_weights(model.state_dict()), model
+
+    saved, model = run(script, "local:2")
+    same(WORLD.bcast(saved), values([model]))
+
+
+def test_torch_save_can_be_sent_to_another_process():
+    assert run(lambda: pickle.loads(pickle.dumps(torch.save)) is torch.save, "local:2")
+
+
+def test_a_stale_worker_may_skip_the_step_after_which_replicas_are_compared():
+    def script():
+        model = DDP(network())
+        optimizer = adam(model)
+        for step, x in enumerate(batches(CHECK_INTERVAL + 4), 1):
+            model.zero_grad()
+            loss(model, x).backward()
+            if (RANK, step) != (1, CHECK_INTERVAL):
+                optimizer.step()
+            if step == CHECK_INTERVAL:
+                dist.all_reduce(torch.zeros(1))
+        return [model]
+
+    found = values(run(script, "ssp:1,period=4 / allreduce"))
+    same(found, WORLD.bcast(found))
 
 
 @pytest.mark.parametrize("case", ["at once", "beside checkpoints", "after a barrier"])
