@@ -42,7 +42,11 @@ def json_rows(path: Path, document: Any, chosen: Collection[str]) -> Iterator[An
     # Seek the chosen names, then the known ones, and then any, for a refusal to offer.
     keys = {*map(normalized, chosen)}
     tests: list[NameTest] = [lambda name: normalized(name) in keys, _is_quantity, lambda _: True]
-    holders = next(filter(None, (dict(_holders(document, "", test)) for test in tests)), {})
+    columns = [*_names({"": document})] if isinstance(document, list) else []
+    for is_wanted in tests:
+        holders = dict(_holders(document, "", is_wanted))
+        if holders or any(map(is_wanted, columns)):
+            break
 
     for place, lists in holders.items():
         yield from _rows(path, lists, place if len(holders) > 1 else "")
@@ -58,6 +62,10 @@ def json_rows(path: Path, document: Any, chosen: Collection[str]) -> Iterator[An
 
 def _is_quantity(name: str) -> bool:
     return role_of(name) in QUANTITIES or (is_loss(name) and not is_held_out(name))
+
+
+def _is_plain_loss(name: str) -> bool:
+    return role_of(name) == "loss"
 
 
 def _joined(place: str, name: object) -> str:
@@ -97,11 +105,17 @@ def _names(lists: Lists) -> Iterator[str]:
 
 
 def _are_runs(rows: list[Any], is_wanted: NameTest) -> bool:
-    """Whether records hold curves that are longer than their list, and have no rising counter."""
+    """Whether records hold curves that are longer than their list, and have no rising counter.
+
+    Beside a record's own loss, a list such as `batch_losses` is no curve.
+    """
     records = _records(rows)
+    numbers = (key for row in records for key, value in row.items() if isinstance(value, float))
+    if any(_is_plain_loss(key) and is_wanted(key) for key in numbers):
+        is_wanted = _is_plain_loss
     for name in filter(is_counter, records[0] if len(records) > 1 else ()):
         counts: list[Any] = [record.get(name) for record in records]
-        if all(isinstance(x, int) for x in counts) and counts[0] < counts[-1]:
+        if all(isinstance(x, int | float) for x in counts) and counts[0] < counts[-1]:
             return False
     holders = (lists for record in records for _, lists in _holders(record, "", is_wanted))
     return any(len(curve) > len(rows) for lists in holders for curve in lists.values())

@@ -80,11 +80,22 @@ def test_a_byte_of_a_code_page_joins_no_number(tmp_path, line):
         {"history": {"train": HISTORY, "val": OTHER}},
         {"config": CONFIG, "best": OTHER} | HISTORY,
         [{"time": 3.5, "history": HISTORY}],
+        [{"loss": 0.6, "history": HISTORY}],
         [record | {"batch_losses": [9] * 50} for record in RECORDS],
+        [{"step": 1.0 * step, "loss": loss, "batch_losses": [9] * 50} for step, loss in CURVE],
+        [{"metrics": record, "weights": [0.5] * 50} for record in RECORDS],
+        [{"lr": 0.1, "classes": [*range(50)]}, *RECORDS],
+        [*RECORDS, {"per_class_accuracy": [0.9] * 50}],
     ],
 )
 def test_a_nested_curve_is_read(read, document):
     assert points(read(json.dumps(document))) == [CURVE]
+
+
+def test_records_with_long_lists_may_have_any_counter(tmp_path):
+    records = [{"t": step, "loss": loss, "batch_losses": [9] * 50} for step, loss in CURVE]
+    (tmp_path / "log.json").write_text(json.dumps(records))
+    assert points(read_log([tmp_path / "log.json"], {"step": "t"})) == [CURVE]
 
 
 @pytest.mark.slow
