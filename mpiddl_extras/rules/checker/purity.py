@@ -158,6 +158,8 @@ def _is_python_class(cls: type) -> bool:
 
 def _is_pure_library(value: object) -> bool:
     is_function = isinstance(value, (FunctionType, BuiltinFunctionType, type, *NUMPY_CALLABLES))
+    if isinstance(value, np.ufunc) and not any("O" in types for types in value.types):
+        return True  # SciPy's name no module; one from `frompyfunc` takes objects, and calls Python
     module = getattr(value, "__module__", "") or ""
     return is_function and module.lstrip("_") in (*PURE_MODULES, *PURE_SUBMODULES)
 

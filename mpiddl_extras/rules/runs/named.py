@@ -23,7 +23,7 @@ from mpiddl_extras.rules.runs.derived import (
     variant_of,
 )
 from mpiddl_extras.rules.runtime.isolation import RuleFunction
-from mpiddl_extras.rules.runtime.names import ShippedRule
+from mpiddl_extras.rules.runtime.names import STEP_SIZE_KEYS, ShippedRule, options_of
 
 
 class NamedRule(NamedTuple):
@@ -51,15 +51,17 @@ class NamedRule(NamedTuple):
 def names_rule(text: str) -> bool:
     """Return whether a text spells the name of a shipped rule, with or without options.
 
-    A part of a variant with its value, such as ``qsgd:4``, is a variant string.
+    A part of a variant is a variant string if it has its value, as in ``qsgd:4``, or an option that
+    the rule lacks.
     """
     name, _, arguments = text.partition(":")
-    if fold_name(name) not in map(fold_name, SHIPPED) or len(split(text)) > 1:
+    rule = {fold_name(known): rule for known, rule in SHIPPED.items()}.get(fold_name(name))
+    if rule is None or len(split(text)) > 1:
         return False
     if not arguments or part_position(name) is None:
         return True
-    first_key, _ = next(split_arguments(arguments), ("", ""))
-    return bool(first_key)
+    keys = [key for key, _ in split_arguments(arguments)]
+    return any(keys[:1]) and {*keys} <= {*STEP_SIZE_KEYS, *options_of(rule)}
 
 
 def names_variant(text: str) -> bool:

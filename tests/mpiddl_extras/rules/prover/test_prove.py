@@ -9,6 +9,7 @@ from math import inf, isnan
 import numpy as np
 import pytest
 import sympy as sp
+from scipy.special import expit
 
 import mpiddl
 from bench.output.series import Plot
@@ -105,6 +106,17 @@ def test_a_refusal_is_one_line_and_its_name_stays_text():
     assert re.fullmatch(r"<b>: no proof is attempted: `.+` in line \d+ is not linear", repr(proof))
     assert "&lt;b&gt;" in proof._repr_html_()
     assert proof.certificate is None
+
+
+def test_a_ufunc_may_give_a_constant_unless_it_calls_python():
+    def rule_with(function):
+        def rule(worker, state, lr):
+            survey.sgd(worker, state, 2 * lr * float(function(0.0)))
+
+        return rule
+
+    assert prove_rule(rule_with(expit), lr=0.3).step_size == 0.3
+    assert "no proof is attempted" in repr(prove_rule(rule_with(np.frompyfunc(expit, 1, 1))))
 
 
 def test_a_rule_that_is_not_scalable_gets_a_single_step_size_below_its_hole():

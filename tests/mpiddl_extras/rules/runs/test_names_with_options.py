@@ -27,7 +27,10 @@ def test_spelling_out_a_default_changes_nothing(name):
     assert ShippedRule.parse(f"{name}:lr=0.3") == (name, {}, 0.3)
 
 
-@pytest.mark.parametrize("text", ["recipe:fedavg:period=4", "qsgd:4", "easgd:beta=0.5 / int8"])
+@pytest.mark.parametrize(
+    "text",
+    ["recipe:fedavg:period=4", "qsgd:4", "qsgd:levels=4", "d2:graph=ring", "easgd:beta=0.5 / int8"],
+)
 def test_recipes_and_variant_strings_are_no_rules(text):
     assert names_variant(text)
 
