@@ -6,7 +6,7 @@ bsp / allreduce:reduce=scatter / ef+sign / whole / sgd:0.1
 """
 
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import fields, is_dataclass, replace
 from functools import wraps
 from inspect import Parameter
 from typing import Any, cast
@@ -148,11 +148,13 @@ def _downlink(former: str, text: str) -> str:
 
 def _with_option(name: str, part: Any, option: str, value: object) -> Any:
     """Return `part` with an option set: its own, or else that of the compressor within it."""
-    if option in vars(part):  # not the class's constant, such as an all-reduce's 0 servers
+    # Only a field counts, and not the class's constant, such as an all-reduce's 0 servers.
+    own = [field.name for field in fields(part)] if is_dataclass(type(part)) else []
+    if option in own:
         return replace(part, **{option: value})
-    for field in ("compressor", "inner"):
-        if nested := getattr(part, field, None):
-            return replace(part, **{field: _with_option(name, nested, option, value)})
+    for holder in ("compressor", "inner"):
+        if nested := getattr(part, holder, None):
+            return replace(part, **{holder: _with_option(name, nested, option, value)})
     raise ConfigurationError(f"{name} uses {part}, which has no option {option}: omit it")
 
 

@@ -81,7 +81,10 @@ def _warning(
     compressor: Compressor, buckets: BucketSizes, dtype: Any, count: int, sharded: int, remedy: str
 ) -> str:
     """Return the warning if `count` shards a bucket, of `sharded` bytes in all, are too short."""
-    whole = sum(payload_bytes(compressor, shapes, b, dtype) for shapes, b in buckets)
+    try:
+        whole = sum(payload_bytes(compressor, shapes, b, dtype) for shapes, b in buckets)
+    except Exception:  # a user's compressor may refuse a length that training never gives it
+        return ""
     if sharded <= MAX_INFLATION * whole:
         return ""
 

@@ -13,7 +13,7 @@ import time
 import warnings
 import weakref
 from collections.abc import Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from datetime import timedelta
 from functools import partial
 from math import inf
@@ -35,7 +35,7 @@ from mpiddl.errors import ConfigurationError
 from mpiddl.replica import Replica
 from mpiddl.runtime.catch_up import MIN_SHARE_OF_ROUNDS
 from mpiddl.runtime.coordinator import LOAD_STATE_DICT, SAVE
-from mpiddl.runtime.replicas import CHECK_INTERVAL, Layer
+from mpiddl.runtime.replicas import CHECK_INTERVAL, Frozen, Layer
 from mpiddl.runtime.session import POLL_SIGNALS, Session, StrPath
 from mpiddl.runtime.sketch import Sketch
 from mpiddl.runtime.streams import CallerStream
@@ -49,6 +49,7 @@ from mpiddl_extras.pytorch.gradients.sparse_tables import find_tables, layout_wi
 from mpiddl_extras.pytorch.internals import after_backward, ignored_names, runs_last
 from mpiddl_extras.pytorch.local_steps.loads import Loads
 from mpiddl_extras.pytorch.local_steps.rounds import Rounds
+from mpiddl_extras.pytorch.mean_model import OwnValues, show_mean
 from mpiddl_extras.pytorch.ownership import (
     MANAGED_PARAM_IDS,
     require_process_group,
@@ -268,9 +269,14 @@ class ModelExchange(Session):
         # Rounds reconcile the weights themselves, and under DDP one rank may step alone.
         if self.active_rounds or not check.refuses:
             check.last_checked_step = 0
+        # A stale worker waits for no round, so it would wait here for one that skipped the step.
+        if self.core.variant.sync.staleness and not check.refuses:
+            check.always_equal = False
         for name, tensor in self._shared.items():
             if not tensor.requires_grad and _has_bits(tensor):
-                check.frozen[name] = partial(_frozen_checksum, self.model, name, tensor)
+                layer = partial(_frozen_layer, self.flat, self.model, name, tensor)
+                checksum = partial(_frozen_checksum, self.model, name, tensor)
+                check.frozen[name] = Frozen(checksum, layer if tensor.is_floating_point() else None)
 
     def hand_over(self) -> Handover:
         """Close without a last row in the log. Workers may have loaded different weights."""
@@ -656,9 +662,7 @@ class ModelExchange(Session):
     def _common_layer(self, index: int, final: bool) -> Layer:
         if self.rounds and not final:
             return super()._common_layer(index, final)
-        parameter = self.flat.parameters[index].data
-        values = parameter.to(self.flat.device, self.flat.dtype).contiguous().reshape(-1)
-        return Layer(as_array(values), str(parameter.dtype).removeprefix("torch."))
+        return _as_layer(self.flat, self.flat.parameters[index])
 
     def _flush(self) -> Task[None]:
         if self.rounds:
@@ -669,7 +673,18 @@ class ModelExchange(Session):
             if not any(self.coordinator.rounds):  # a save has taken writes that no round has sent
                 self.rounds.set_aside.kept |= dict.fromkeys(self.rounds.history.marks.written)
             yield from self.rounds.publish_common()
+            if not (any(self.coordinator.rounds) or self._replica_check.ends_equal):
+                yield from self._average_resumed_models()
         yield from self.broadcast_latest_buffers()
+
+    def _average_resumed_models(self) -> Task[None]:
+        """Take the mean if all workers have resumed their own models and not stepped."""
+        comm = self._uncounted_comm
+        is_resumed = not self.is_worker or self.training_state.holds_saved_weights()
+        if all((yield from run_on_all_ranks(comm, lambda: is_resumed))):
+            trained = dict(zip(self.flat.layout.names, self.flat.parameters, strict=True))
+            never_undone = OwnValues(ExitStack())
+            yield from show_mean(comm, trained, range(self.workers), 0, never_undone)
 
     def _release(self) -> None:
         super()._release()
@@ -711,11 +726,24 @@ def _has_bits(tensor: Tensor) -> bool:
     return bool(tensor.layout == torch.strided and tensor.numel() and not tensor.is_meta)
 
 
-def _frozen_checksum(model: nn.Module, name: str, tensor: Tensor) -> int:
-    """Return a checksum of the frozen `tensor`, or of what the script has put in its place."""
+def _as_layer(flat: FlatParameters, parameter: Tensor) -> Layer:
+    values = parameter.data.to(flat.device, flat.dtype).contiguous().reshape(-1)
+    return Layer(as_array(values), str(parameter.dtype).removeprefix("torch."))
+
+
+def _current_frozen(model: nn.Module, name: str, tensor: Tensor) -> Tensor:
+    """Return the frozen `tensor`, or what the script has put in its place; empty without bits."""
     with suppress(AttributeError):
         tensor = model.get_parameter(name)
-    return tensor_checksum(tensor) if _has_bits(tensor) else 0
+    return tensor if _has_bits(tensor) else torch.empty(0)
+
+
+def _frozen_checksum(model: nn.Module, name: str, tensor: Tensor) -> int:
+    return tensor_checksum(_current_frozen(model, name, tensor))
+
+
+def _frozen_layer(flat: FlatParameters, model: nn.Module, name: str, tensor: Tensor) -> Layer:
+    return _as_layer(flat, _current_frozen(model, name, tensor))
 
 
 def _describe(name: str, tensor: Tensor) -> str:

@@ -42,7 +42,7 @@ def checked_rule(
     if _has_free_compressor(function):
         return replace(checked, function=partial(function, compressor=compressor))
     if never_uses_default(function) and compressor_option(function) != compressor:
-        raise unused_compressor_error(checked)
+        raise _unused_compressor_error(checked)
     return checked
 
 
@@ -59,7 +59,7 @@ def never_uses_default(function: RuleFunction) -> bool:
     return unwrapped in SHIPPED.values()
 
 
-def unused_compressor_error(rule: UserRule) -> ConfigurationError:
+def _unused_compressor_error(rule: UserRule) -> ConfigurationError:
     """Return the refusal of a compressor that was given for `rule`."""
     return ConfigurationError(
         f"{rule.name} makes no use of compressor={rule.default_compressor!r}: leave it out. It is "

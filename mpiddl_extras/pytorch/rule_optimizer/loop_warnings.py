@@ -36,6 +36,10 @@ ZERO_RATE = (
     "this round began at lr=0 and keeps that rate for all its steps, although the scheduler's has "
     "risen: start the warm-up above 0"
 )
+UNUSED_COMPRESSOR = (
+    "{rule} has not used compressor={compressor!r} in its {rounds} rounds. That is only for calls "
+    "of worker.compress that name none"
+)
 NEVER_MOVES = "the model has not moved from its start: {cause}"
 
 _warned = WeakIdKeyDictionary()  # the templates, by model
@@ -121,6 +125,13 @@ class LoopWarnings:
         if name := self._unrestored_parameter():
             self._warn(OTHER_FROZEN, name=name)
         self._saved_frozen = []
+
+    def unused_compressor(self) -> None:
+        """Warn of a given compressor that the run has not used. A longer one might."""
+        rule = self._session.worker.rule
+        values = {"rule": rule.name, "compressor": rule.default_compressor, "rounds": self._rounds}
+        if self._rank == 0:
+            self._warn(UNUSED_COMPRESSOR, **values)
 
     def after_close(self, any_has_moved: bool) -> None:
         """Warn of what only the end of a run shows."""

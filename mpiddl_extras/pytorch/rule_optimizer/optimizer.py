@@ -26,7 +26,6 @@ from mpiddl_extras.pytorch.rule_optimizer.arguments import (
     checked_rule,
     compressor_option,
     never_uses_default,
-    unused_compressor_error,
 )
 from mpiddl_extras.pytorch.rule_optimizer.loop_warnings import LoopWarnings
 from mpiddl_extras.pytorch.rule_optimizer.modes import TorchWorker
@@ -144,8 +143,8 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         For calls of `worker.mix` that name none. It may be a matrix.
     compressor : str or None
         For calls of `worker.compress` that name none; by default "topk:0.25". It also sets a rule's
-        option `compressor`. One that the rule does not use is refused: at once for a shipped rule,
-        and by `close` for your own.
+        option `compressor`. A shipped rule refuses one that it does not use. For your own rule,
+        `close` warns if the run has not used it.
     comm : mpi4py.MPI.Intracomm or None
         Defaults to COMM_WORLD.
     seed : int
@@ -211,8 +210,8 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         checks.require_same("the arguments of RuleOptimizer", [f"lr={lr}", *self._settings])
         collect_earlier_models(flat.layout.size)
 
-        # A run must use a given compressor. One that has no effect need not match a state dict's.
-        self._must_compress = compressor not in (None, compressor_option(checked.function))
+        # A run should use a given compressor. One that has no effect need not match a state dict's.
+        self._should_compress = compressor not in (None, compressor_option(checked.function))
         has_no_effect = compressor is None and never_uses_default(checked.function)
         self._idle_settings = [compressor_setting] if has_no_effect else []
 
@@ -377,7 +376,7 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         session.sits_out = False
         self._seed = saved["seed"]
         _resumed_streams.add(self._seed)
-        self._must_compress = False  # the saved run may have done so
+        self._should_compress = False  # the saved run may have done so
         self.steps = saved["steps"]
         self._steps_in_round = 0
         self._last_point = None
@@ -405,8 +404,8 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
         Between rounds, that is the mean of `state.x`. Within a round, it is the mean of the weights
         at which the workers computed their last gradients. Those can be a probe, as in SAM.
 
-        Raises ConfigurationError if a rank has run out of data early, or if the rule has not used
-        the given `compressor`. The model holds the mean all the same. Later calls do nothing.
+        Raises ConfigurationError if a rank has run out of data early. The model holds the mean all
+        the same. Later calls do nothing.
         """
         session = self._session
         if session.is_open:
@@ -436,8 +435,8 @@ class RuleOptimizer(Optimizer):  # type: ignore[misc]
                 f"rank {steps.index(min(steps))} ran out of data after {min(steps)} steps, and "
                 f"another took {max(steps)}: give all ranks equally many batches. {UNEQUAL_SHARDS}"
             )
-        if self._must_compress and session.rounds and not any(compressed):
-            raise unused_compressor_error(worker.rule)
+        if self._should_compress and session.rounds and not any(compressed):
+            self._warnings.unused_compressor()
         self._warnings.after_close(any(moved))
 
     def __enter__(self) -> Self:

@@ -148,6 +148,12 @@ class TrainingState:
         layers = weights or self.flat.parameters
         return checksum(np.array([tensor_checksum(layer) for layer in layers]))
 
+    def holds_saved_weights(self) -> bool:
+        """Return whether a load is pending, and the weights are those that were saved with it."""
+        saved = self.pending_load or {}
+        checksums = saved.get("weights"), saved.get(COMMON_CHECKSUM)
+        return bool(saved) and self.weights_checksum() in checksums
+
     def load(
         self, optimizer: Optimizer, saved: dict[str, Any] | None, steps: int, has_local_state: bool
     ) -> None:
@@ -192,11 +198,10 @@ class TrainingState:
         """Restore what the workers have loaded; collective, with no message in flight."""
         core = self.core
         saved = self.pending_load or {}
-        checksums = saved.get("weights"), saved.get(COMMON_CHECKSUM)
         report = {
             "steps": saved.get("steps"),
             "parts": self._usable_parts(saved),
-            "as_saved": bool(saved) and self.weights_checksum() in checksums,
+            "as_saved": self.holds_saved_weights(),
             "sent_updates": _sent_updates(saved),
         }
         reports = yield from run_on_all_ranks(core.comm.uncounted(), lambda: report)

@@ -99,3 +99,17 @@ def test_no_compressor_gets_the_warning_with_long_shards(name, architecture):
     with warnings.catch_warnings(record=True, action="always") as caught:
         warn_of_short_shards(variant, variant.plan(problem), problem)
     assert not caught
+
+
+def test_a_compressor_may_refuse_the_length_of_a_whole_bucket(monkeypatch):
+    topk = type(compressors.parse("topk:0.1"))
+
+    def wire_format(self, b, dtype, original=topk.wire_format):
+        if b > 50:
+            raise ValueError("too long")
+        return original(self, b, dtype)
+
+    monkeypatch.setattr(topk, "wire_format", wire_format)
+    result, warned = simulate("bsp / ps / topk:0.1", workers=2)
+    assert result.events[:, UP].sum() > 0
+    assert not warned

@@ -1,5 +1,7 @@
 """Loops that would train wrongly unnoticed: `DistributedOptimizer` corrects or reports them."""
 
+from copy import deepcopy
+
 import pytest
 
 import mpiddl
@@ -174,6 +176,26 @@ def test_frozen_parameters_may_be_loaded_alike_or_ignored(comm):
     assert model[0].bias[0] == 0.5 + comm.rank
 
 
+@pytest.mark.parametrize("steps_before", [0, 2])
+def test_one_rank_may_merge_an_adapter_into_a_frozen_layer_and_split_it_again(comm, steps_before):
+    with distributed(model := with_frozen_layer()) as opt:
+        train(model, opt, steps_before)
+        if comm.rank == 0:
+            adapter = torch.randn(10, 8)
+            model[0].weight.data.add_(adapter).sub_(adapter)
+        assert not replicas_are_equal(comm, model)
+        train(model, opt, 2)
+
+
+def test_frozen_integers_get_no_allowance_for_rounding(comm):
+    model = network()
+    model.table = nn.Parameter(torch.tensor([2**40]), requires_grad=False)
+    opt = distributed(model)
+    model.table.data += comm.rank
+    with pytest.raises(ConfigurationError, match="the frozen table"), opt:
+        train(model, opt, 1)
+
+
 def test_frozen_parameters_of_each_rank_only_warn_also_on_resuming(comm, tmp_path):
     folder = comm.allgather(tmp_path)[0]
 
@@ -203,6 +225,18 @@ def test_closing_gives_every_rank_the_mean_model(comm, variant):
             mean = weights(model)
     assert replicas_are_equal(comm, model)
     torch.testing.assert_close(weights(model), mean, rtol=0, atol=1e-7)
+
+
+@pytest.mark.parametrize("variant", ["local:3 / gossip:ring,gamma=0.5", "local:2 / easgd"])
+def test_a_run_that_resumes_with_no_step_left_ends_with_the_mean_model(comm, variant):
+    with distributed(first := network(), variant) as opt:
+        train(first, opt, 6)
+        saved = deepcopy((first.state_dict(), opt.state_dict()))
+    with distributed(second := network(), variant) as opt:
+        second.load_state_dict(saved[0])
+        opt.load_state_dict(saved[1])
+    assert replicas_are_equal(comm, second)
+    torch.testing.assert_close(weights(second), weights(first), rtol=0, atol=1e-7)
 
 
 @pytest.mark.parametrize("variant", ["asp / gossip:ring", "asp / pairwise:ring", "asp / ps"])

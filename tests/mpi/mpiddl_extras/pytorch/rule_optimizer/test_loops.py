@@ -344,10 +344,10 @@ def test_a_resumed_or_repeated_run_may_keep_its_seed():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", rules.SHIPPED)
-def test_a_shipped_rule_uses_the_given_compressor_or_refuses_it_at_once(name):
+def test_a_shipped_rule_uses_the_given_compressor_or_refuses_it_at_once(comm, name):
     function = rules.SHIPPED[name]
     options = inspect.signature(function).parameters
-    chosen = {"scale": 0.01, "warmup": 4}
+    chosen = {"scale": 0.01, "warmup": 4, "periods": (2,)}
     rule = partial(function, **{key: chosen[key] for key in chosen if key in options})
 
     def result(rule, **options):
@@ -360,9 +360,9 @@ def test_a_shipped_rule_uses_the_given_compressor_or_refuses_it_at_once(name):
     if "compressor" in options:
         expected = result(partial(rule, compressor="fp16"))
     else:
-        try:
+        with warnings.catch_warnings(record=True, action="always") as caught:
             expected = result(own, compressor="fp16")
-        except ConfigurationError:
+        if any(comm.allgather(any("not used compressor" in str(one.message) for one in caught))):
             with pytest.raises(ConfigurationError, match="no use of compressor"):
                 RuleOptimizer(Network(), rule, LR, compressor="fp16")
             return
@@ -380,7 +380,7 @@ def test_two_compressors_for_one_option_are_refused():
 
 
 @pytest.mark.parametrize("own", ["", "sign"])
-def test_a_rule_of_your_own_may_use_the_compressor_late_and_on_one_rank(own):
+def test_a_rule_of_your_own_may_use_the_compressor_late_and_on_one_rank(comm, own):
     def rule(worker, state, lr):
         gradient = worker.grad(state.x)
         if worker.round == 2 and worker.rank == 1:
@@ -388,7 +388,8 @@ def test_a_rule_of_your_own_may_use_the_compressor_late_and_on_one_rank(own):
         state.x -= lr * worker.mean(gradient)
 
     model = Network()
-    with pytest.raises(ConfigurationError, match="no use of compressor") if own else nullcontext():
+    warns = own and comm.rank == 0
+    with pytest.warns(UserWarning, match="not used compressor") if warns else nullcontext():
         trained(rule, model=model, compressor="topk:0.25")
     assert np.array_equal(weights(model), trained(rule))
 
