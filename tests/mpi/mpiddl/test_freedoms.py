@@ -5,6 +5,8 @@ On the emulator of CuPy, tests/cupy runs this file with FREEDOMS_DEVICE=cuda.
 
 import os
 import tracemalloc
+from collections import ChainMap
+from functools import cache
 
 import numpy as np
 import pytest
@@ -47,12 +49,21 @@ def on_device(array):
     return namespace(problem.start()).asarray(array)
 
 
-def variants(components, ranks, entries, accepts):
+@cache
+def drawn(component, ranks, entries, accepts):
     def fits(variant):
         return accepts(variant) and (DEVICE == "cpu" or not variant.architecture.shares_memory)
 
-    count = sweep(quick=1, full=3)
-    found = [one for part in components for one in variants_with(part, count, ranks, entries, fits)]
+    return variants_with(component, sweep(quick=1, full=3), ranks, entries, fits)
+
+
+def variants(comm, components, entries, accepts):
+    """Drawing takes longer than training, so the ranks share it."""
+    own = {
+        one: drawn(one, comm.size, entries, accepts) for one in components[comm.rank :: comm.size]
+    }
+    by_component = ChainMap(*comm.allgather(own))
+    found = [variant for component in components for variant in by_component[component]]
     assert found
     return found
 
@@ -65,6 +76,10 @@ def decays(variant):
     """Weight decay moves a model without gradients, so that the number of updates matters."""
     configs = variant.optimizers.inner, variant.optimizers.outer
     return any(getattr(config, "weight_decay", 0) for config in configs)
+
+
+def keeps_later_writes(variant):
+    return keeps_writes(variant) and not decays(variant)
 
 
 def weights(entries, shift=0):
@@ -113,7 +128,7 @@ def test_a_problem_and_components_use_their_freedoms(comm, entries, components):
         job = freedoms.job_of(variant, comm.size, entries, DEVICE)
         return anywhere(comm, differs(lambda: on_host(mpiddl.run(job, comm).x), FREEDOMS))
 
-    tried = variants(components, comm.size, entries, is_deterministic)
+    tried = variants(comm, components, entries, is_deterministic)
     assert not [str(variant) for variant in tried if fails(variant)]
 
 
@@ -136,10 +151,8 @@ def write_is_distorted(comm, variant, step, entries=SHORT):
 @all_sizes
 @pytest.mark.parametrize("step", [0, 2, STEPS])
 def test_a_write_that_is_not_refused_takes_effect(comm, entries, components, step):
-    def fits(variant):
-        return keeps_writes(variant) and not (step and decays(variant))
-
-    tried = variants(components[:: sweep(quick=2, full=1)], comm.size, entries, fits)
+    fits = keeps_later_writes if step else keeps_writes
+    tried = variants(comm, components[:: sweep(quick=2, full=1)], entries, fits)
     assert not [str(one) for one in tried if write_is_distorted(comm, one, step, entries)]
 
 
@@ -187,9 +200,7 @@ def shifting(habit):
 @pytest.mark.parametrize("habit", [sharpness_aware, weight_noise])
 def test_a_shift_that_is_undone_leaves_the_model(comm, entries, components, habit):
     start = weights(entries)
-    for variant in variants(
-        components[:: sweep(quick=2, full=1)], comm.size, entries, keeps_writes
-    ):
+    for variant in variants(comm, components[:: sweep(quick=2, full=1)], entries, keeps_writes):
         found = train(comm, variant, start, shifting(habit), scale=0.0)
         expected = train(comm, variant, start, scale=0.0)
         assert not anywhere(comm, not np.allclose(found, expected, 0, 1e-6)), variant
