@@ -76,7 +76,7 @@ def test_3_asp_follows_the_last_worker():
             comm.send(None, dest=0)
         if comm.rank == 0 and t + {lead} < STEPS:
             comm.recv(source=1), comm.recv(source=2)"""
-        return "time.sleep(stalls[t, comm.rank])", wait
+        return "time.sleep(pauses[t, comm.rank])", wait
 
     added = re.search(r"add `(.*?)` below", lesson(3))[1]
     pauses = "size=(STEPS, n))", f"size=(STEPS, n)); {added}"

@@ -72,7 +72,7 @@ def load(name, *edits):
     module = ModuleType(name)
     module.__file__ = str(FOLDER / f"{name}.py")
     exec(compile(source, name, "exec"), vars(module))
-    module.STALL_SECONDS = 0.0  # no test measures time
+    module.PAUSE_SECONDS = 0.0  # no test measures time
     return module
 
 
