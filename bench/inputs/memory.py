@@ -29,7 +29,7 @@ MARGIN = 1.25  # by which a peak may exceed its estimate
 
 MIN_RANK_BYTES = 30e6  # Python, NumPy and MPI, before any training
 RANK_BYTES = 44e6  # the same after training
-CHECKER_BYTES = 90e6  # more on a rank that checks rows: SymPy, SciPy and the theorems
+CHECKER_BYTES = 115e6  # more on a rank that checks rows: SymPy, SciPy and the theorems
 INDEX_BYTES = 40  # on a rank, for each row of the data: its label and its place in the shards
 
 QUADRATURE_BYTES = 400  # of a prediction, for each row of the data

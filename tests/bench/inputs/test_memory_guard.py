@@ -19,13 +19,13 @@ def demand_of(shape, ranks, variants=0):
 
 @pytest.mark.parametrize(
     ("shape", "ranks", "variants", "measured"),
-    [  # measured by docs/scripts/bench_memory.py, with --quick
-        ((8_124, 112), 4, 0, 0.58e9),
-        ((8_124, 112), 32, 0, 3.12e9),
-        ((49_749, 300), 4, 1, 1.15e9),
-        ((49_749, 300), 32, 1, 2.29e9),
-        ((100_000, 54), 4, 1, 0.72e9),
-        ((100_000, 54), 32, 0, 3.04e9),
+    [  # measured by docs/scripts/bench_memory.py, with --quick; one variant is --variant bsp
+        ((8_124, 112), 4, 0, 0.65e9),
+        ((8_124, 112), 32, 0, 3.19e9),
+        ((49_749, 300), 4, 1, 1.18e9),
+        ((49_749, 300), 32, 1, 2.41e9),
+        ((100_000, 54), 4, 1, 0.77e9),
+        ((100_000, 54), 32, 0, 3.16e9),
     ],
 )
 def test_a_job_that_just_fits_gets_only_a_warning(capsys, shape, ranks, variants, measured):
