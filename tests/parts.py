@@ -22,6 +22,7 @@ PARTS = {
     "mpi3": ["tests/test_mpi.py::"],
     "mpi5": ["tests/test_mpi.py::test_on_several_ranks[5]"],
     "mpi8": ["tests/test_mpi.py::test_on_several_ranks[8]"],
+    "freedoms": ["tests/test_mpi.py::test_the_longest_cases_on_eight_ranks"],
     "rest": [""],
 }
 PART_OF_PREFIX = {prefix: part for part, prefixes in PARTS.items() for prefix in prefixes}

@@ -6,9 +6,9 @@ from importlib.util import find_spec
 import pytest
 
 from tests.launcher import ROOT, launch, mpirun
-from tests.sampling import sweep
+from tests.sampling import FULL, sweep
 
-PER_TEST = 240  # seconds, then all ranks print their stacks and the job ends
+PER_TEST = sweep(quick=240, full=900)  # seconds, then all ranks print their stacks and the job ends
 PER_JOB = 3600
 INNER = [
     *("-m", "pytest", "-x", "-q", "--with-mpi", "--color=no", "-p", "no:cacheprovider"),
@@ -60,6 +60,7 @@ FILES = {
     ],
     8: ["tests/mpi/mpiddl/comm/test_collectives.py", "-k", "groups or allgather"],
 }
+LONGEST = "test_freedoms and short"  # on eight ranks, these cases take as long as all the others
 
 
 def check_selection(ranks, selection):
@@ -102,7 +103,14 @@ def test_cells_and_transport_on_three_ranks():
 @pytest.mark.slow
 @pytest.mark.parametrize("ranks", FILES)
 def test_on_several_ranks(ranks):
-    check_selection(ranks, sweep(quick=FILES[ranks], full=["tests/mpi"]))
+    every_case = ["tests/mpi", "-k", f"not ({LONGEST})"] if ranks == 8 else ["tests/mpi"]
+    check_selection(ranks, sweep(quick=FILES[ranks], full=every_case))
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not FULL, reason="only make test-full runs these cases on eight ranks")
+def test_the_longest_cases_on_eight_ranks():
+    check_selection(8, ["tests/mpi", "-k", LONGEST])
 
 
 @pytest.mark.slow

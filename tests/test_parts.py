@@ -42,6 +42,8 @@ def test_sampled(a, b): ...
 @pytest.mark.slow
 @pytest.mark.parametrize("ranks", [1, 2, 3, 5, 8])
 def test_on_several_ranks(ranks): ...
+
+def test_the_longest_cases_on_eight_ranks(): ...
 """
 
 
@@ -61,6 +63,6 @@ def test_the_parts_together_have_each_case_once(tmp_path):
         return [line for line in printed.splitlines() if line.startswith("tests/")]
 
     every_case = collected()
-    assert len(every_case) == 9 * len(files)
+    assert len(every_case) == 10 * len(files)
     in_parts = [case for part in PARTS for case in collected(f"--part={part}")]
     assert sorted(in_parts) == sorted(every_case)
