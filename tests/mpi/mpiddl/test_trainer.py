@@ -91,7 +91,9 @@ def test_trainer_equals_run_with_and_without_a_restart(comm, folder, text):
         "asp / pairwise:ring",
     ],
 )
-def test_unequal_steps_all_reach_the_model(comm, folder, cell):
+def test_unequal_steps_all_reach_the_model(comm, folder, cell, monkeypatch):
+    if "pairwise" in cell:  # closing would replace a model that is far from the last workers
+        monkeypatch.setattr("mpiddl.runtime.catch_up.MIN_SHARE_OF_ROUNDS", 0)
     for restarted in (False, True):
         with mpiddl.Trainer(np.zeros(comm.size), f"{cell} / identity / whole / sgd:1") as trainer:
             if restarted:
