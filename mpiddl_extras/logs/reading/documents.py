@@ -64,10 +64,6 @@ def _is_quantity(name: str) -> bool:
     return role_of(name) in QUANTITIES or (is_loss(name) and not is_held_out(name))
 
 
-def _is_plain_loss(name: str) -> bool:
-    return role_of(name) == "loss"
-
-
 def _joined(place: str, name: object) -> str:
     return f"{place}/{name}" if place else str(name)
 
@@ -107,17 +103,20 @@ def _names(lists: Lists) -> Iterator[str]:
 def _are_runs(rows: list[Any], is_wanted: NameTest) -> bool:
     """Whether records hold curves that are longer than their list, and have no rising counter.
 
-    Beside a record's own loss, a list such as `batch_losses` is no curve.
+    Beside a record's own loss, that of its batches is no curve.
     """
     records = _records(rows)
     numbers = (key for row in records for key, value in row.items() if isinstance(value, float))
-    if any(_is_plain_loss(key) and is_wanted(key) for key in numbers):
-        is_wanted = _is_plain_loss
+    has_loss = any(role_of(key) == "loss" and is_wanted(key) for key in numbers)
+
+    def is_curve(name: str) -> bool:
+        return is_wanted(name) and not (has_loss and "batch" in name.lower())
+
     for name in filter(is_counter, records[0] if len(records) > 1 else ()):
         counts: list[Any] = [record.get(name) for record in records]
-        if all(isinstance(x, int | float) for x in counts) and counts[0] < counts[-1]:
+        if all(isinstance(x, int) for x in counts) and counts[0] < counts[-1]:
             return False
-    holders = (lists for record in records for _, lists in _holders(record, "", is_wanted))
+    holders = (lists for record in records for _, lists in _holders(record, "", is_curve))
     return any(len(curve) > len(rows) for lists in holders for curve in lists.values())
 
 

@@ -81,6 +81,7 @@ def test_a_byte_of_a_code_page_joins_no_number(tmp_path, line):
         {"config": CONFIG, "best": OTHER} | HISTORY,
         [{"time": 3.5, "history": HISTORY}],
         [{"loss": 0.6, "history": HISTORY}],
+        [{"loss": 0.6, "step": HISTORY["step"], "losses": HISTORY["loss"]}],
         [record | {"batch_losses": [9] * 50} for record in RECORDS],
         [{"step": 1.0 * step, "loss": loss, "batch_losses": [9] * 50} for step, loss in CURVE],
         [{"metrics": record, "weights": [0.5] * 50} for record in RECORDS],
@@ -104,6 +105,7 @@ def test_records_with_long_lists_may_have_any_counter(tmp_path):
     [
         {"adam": OTHER, "sgd": HISTORY},
         [{"time": 3.5, "final_loss": 1.2} | OTHER, {"time": 2.5, "final_loss": 0.6} | HISTORY],
+        [{"epoch": 1.0, "train_loss": 1.2} | OTHER, {"epoch": 2.0, "train_loss": 0.6} | HISTORY],
         {"runs": [{"n": 1, "history": OTHER}, {"n": 2, "history": RECORDS}]},
         {"config": CONFIG, "history": {"step": HISTORY["step"], "f": HISTORY["loss"]}},
     ],
