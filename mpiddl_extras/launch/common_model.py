@@ -46,7 +46,7 @@ class Save:
     site: int = 0
     is_own: bool = False  # whether it held the worker's own weights, and not the common ones
     writers: frozenset[str] = frozenset()  # the libraries that wrote a file while it held those
-    is_common: bool = False  # whether the common model was shown for it
+    wrote_common: bool = False  # whether it held the common weights, and a file was then written
     is_reloaded: bool = False  # whether the script has loaded weights since, as to restore a backup
 
 
@@ -166,7 +166,7 @@ class CommonModel:
             is_replaced = self._views or state.pending_load or state.loads.counts
             is_own = differs and not is_replaced
             writers = self.last_save.writers if is_own and self.has_saved_own() else frozenset()
-            self.last_save = Save(steps, site, is_own, writers, is_common=bool(self._views))
+            self.last_save = Save(steps, site, is_own, writers)
             return is_own
         if site == self.last_save.site and self.last_save.step < steps:
             self.last_save = Save()
@@ -174,7 +174,9 @@ class CommonModel:
 
     def note_write(self, library: str) -> None:
         """Note a write by `library`. A state dict refers to the parameters as they are now."""
-        if self.has_saved_own() and not self._views:
+        if self._views:
+            self.last_save.wrote_common = not self.last_save.is_own
+        elif self.has_saved_own():
             self.last_save.writers |= {library}
 
     def note_load(self, values: dict[Tensor, object], assign: bool) -> None:

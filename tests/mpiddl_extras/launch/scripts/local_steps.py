@@ -303,6 +303,23 @@ def test_own_checkpoints_may_precede_an_export_of_the_common_model():
     same(WORLD.bcast(saved), values([model]))
 
 
+def test_a_look_at_the_common_model_excuses_no_own_final_model():
+    def script():
+        model = DDP(network())
+        steps(model, adam(model), batches(3))
+        if RANK == 0:
+            saved_weights(model.state_dict())
+        WORLD.Barrier()  # where the launcher cannot ask the others
+        dist.barrier()
+        if RANK == 1:
+            model.state_dict()
+        else:
+            torch.save({"losses": []}, io.BytesIO())
+
+    with pytest.raises(SystemExit, match="2"):
+        run(script, "local:2")
+
+
 def test_torch_save_can_be_sent_to_another_process():
     assert run(lambda: pickle.loads(pickle.dumps(torch.save)) is torch.save, "local:2")
 
