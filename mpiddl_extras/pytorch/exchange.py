@@ -276,7 +276,9 @@ class ModelExchange(Session):
             if not tensor.requires_grad and _has_bits(tensor):
                 layer = partial(_frozen_layer, self.flat, self.model, name, tensor)
                 checksum = partial(_frozen_checksum, self.model, name, tensor)
-                check.frozen[name] = Frozen(checksum, layer if tensor.is_floating_point() else None)
+                # In half precision, the allowance for rounding would hide a fine-tuned layer.
+                may_round = tensor.dtype in (torch.float32, torch.float64)
+                check.frozen[name] = Frozen(checksum, layer if may_round else None)
 
     def hand_over(self) -> Handover:
         """Close without a last row in the log. Workers may have loaded different weights."""
@@ -680,8 +682,10 @@ class ModelExchange(Session):
     def _average_resumed_models(self) -> Task[None]:
         """Take the mean if all workers have resumed their own models and not stepped."""
         comm = self._uncounted_comm
-        is_resumed = not self.is_worker or self.training_state.holds_saved_weights()
-        if all((yield from run_on_all_ranks(comm, lambda: is_resumed))):
+        state = self.training_state
+        own = self.steps if state.holds_saved_weights() else None
+        steps = (yield from run_on_all_ranks(comm, lambda: own))[: self.workers]
+        if state.were_saved_together(steps):
             trained = dict(zip(self.flat.layout.names, self.flat.parameters, strict=True))
             never_undone = OwnValues(ExitStack())
             yield from show_mean(comm, trained, range(self.workers), 0, never_undone)

@@ -251,11 +251,18 @@ class TrainingState:
         parameters = [parameter for layer, parameter in layers if layer not in sharded]
         yield from equalize_state(optimizers, parameters, self.core.comm.uncounted())
 
-    def _common_parts(self, workers: list[dict[str, Any]]) -> list[str]:
-        """Return the parts that all `workers` can restore, and set `steps_behind`.
+    def were_saved_together(self, steps: list[Any]) -> bool:
+        """Return whether all workers have loaded states, whose `steps` fit each other.
 
         Within a round, workers that save after a signal or a skipped step may be some steps apart.
         """
+        if None in steps:
+            return False
+        allowed = max(self.core.sync.period - 1, 1) if self.rounds else 0
+        return bool(self.core.variant.timing_dependent or max(steps) - min(steps) <= allowed)
+
+    def _common_parts(self, workers: list[dict[str, Any]]) -> list[str]:
+        """Return the parts that all `workers` can restore, and set `steps_behind`."""
         parts = list(workers[0]["parts"])
         for worker in workers[1:]:
             parts = [part for part in parts if part in worker["parts"]]
@@ -265,8 +272,7 @@ class TrainingState:
         if len(set(steps)) == 1 or (self.core.variant.timing_dependent and None not in steps):
             return parts
 
-        allowed = max(self.core.sync.period - 1, 1) if self.rounds else 0
-        if None in steps or max(steps) - min(steps) > allowed:
+        if not self.were_saved_together(steps):
             raise CheckpointError(
                 f"the workers loaded optimizer states of different steps, {steps}: call "
                 "load_state_dict on all workers, with state dicts that were saved together"

@@ -187,9 +187,10 @@ def test_one_rank_may_merge_an_adapter_into_a_frozen_layer_and_split_it_again(co
         train(model, opt, 2)
 
 
-def test_frozen_integers_get_no_allowance_for_rounding(comm):
+@pytest.mark.parametrize(("value", "dtype"), [(2**40, torch.int64), (64, torch.bfloat16)])
+def test_frozen_integers_and_halves_get_no_allowance_for_rounding(comm, value, dtype):
     model = network()
-    model.table = nn.Parameter(torch.tensor([2**40]), requires_grad=False)
+    model.table = nn.Parameter(torch.tensor([value], dtype=dtype), requires_grad=False)
     opt = distributed(model)
     model.table.data += comm.rank
     with pytest.raises(ConfigurationError, match="the frozen table"), opt:
@@ -237,6 +238,22 @@ def test_a_run_that_resumes_with_no_step_left_ends_with_the_mean_model(comm, var
         opt.load_state_dict(saved[1])
     assert replicas_are_equal(comm, second)
     torch.testing.assert_close(weights(second), weights(first), rtol=0, atol=1e-7)
+
+
+def test_states_of_different_steps_are_not_averaged_on_closing(comm):
+    variant = "local:2 / easgd"
+    saved = []
+    with distributed(model := network(), variant) as opt:
+        for _ in range(2):
+            train(model, opt, 4)
+            saved.append(deepcopy((model.state_dict(), opt.state_dict())))
+
+    opt = distributed(model := network(), variant)
+    own_weights, own_state = saved[min(comm.rank, 1)]
+    model.load_state_dict(own_weights)
+    opt.load_state_dict(own_state)
+    with pytest.warns(UserWarning, match="replicas"):
+        opt.close()
 
 
 @pytest.mark.parametrize("variant", ["asp / gossip:ring", "asp / pairwise:ring", "asp / ps"])
