@@ -27,8 +27,9 @@ def test_mpi_and_the_simulator_replay_each_other(comm, parts):
     neighbours.test_mpi_replays_a_simulated_run(comm, f"{VARIANT} / {parts}")
 
 
-def test_no_step_is_lost_in_a_restart(comm, tmp_path):
-    training.test_unequal_steps_all_reach_the_model(comm, comm.allgather(tmp_path)[0], VARIANT)
+def test_no_step_is_lost_in_a_restart(comm, tmp_path, monkeypatch):
+    folder = comm.allgather(tmp_path)[0]
+    training.test_unequal_steps_all_reach_the_model(comm, folder, VARIANT, monkeypatch)
 
 
 def test_further_neighbours_take_no_memory(comm, monkeypatch):
