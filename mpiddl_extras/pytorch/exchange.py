@@ -28,6 +28,7 @@ from mpiddl.architecture.allreduce import AllReduce
 from mpiddl.architecture.parameter_server import ParameterServer
 from mpiddl.arrays import Array
 from mpiddl.checkpoint.collective import run_on_all_ranks
+from mpiddl.comm.collectives.chain import balanced_broadcast
 from mpiddl.comm.engine import Task
 from mpiddl.comm.watchdog import WARN_AFTER
 from mpiddl.devices import device_of
@@ -675,8 +676,10 @@ class ModelExchange(Session):
             if not any(self.coordinator.rounds):  # a save has taken writes that no round has sent
                 self.rounds.set_aside.kept |= dict.fromkeys(self.rounds.history.marks.written)
             yield from self.rounds.publish_common()
-            if not (any(self.coordinator.rounds) or self._replica_check.ends_equal):
+            if not any(self.coordinator.rounds):
                 yield from self._average_resumed_models()
+            if self.workers < self.size:
+                yield from self._copy_to_servers()
         yield from self.broadcast_latest_buffers()
 
     def _average_resumed_models(self) -> Task[None]:
@@ -689,6 +692,15 @@ class ModelExchange(Session):
             trained = dict(zip(self.flat.layout.names, self.flat.parameters, strict=True))
             never_undone = OwnValues(ExitStack())
             yield from show_mean(comm, trained, range(self.workers), 0, never_undone)
+
+    def _copy_to_servers(self) -> Task[None]:
+        """Give the dedicated servers rank 0's weights, with any that no round has sent them."""
+        weights = self.flat.zeros()
+        views = self.flat.views(weights)
+        self.flat.copy_to(views)
+        yield from balanced_broadcast(self._uncounted_comm, weights, root=0)
+        if not self.is_worker:
+            self.flat.update_from(views)
 
     def _release(self) -> None:
         super()._release()

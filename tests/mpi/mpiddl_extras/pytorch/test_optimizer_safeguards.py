@@ -1,5 +1,6 @@
 """Loops that would train wrongly unnoticed: `DistributedOptimizer` corrects or reports them."""
 
+import warnings
 from copy import deepcopy
 
 import pytest
@@ -228,16 +229,53 @@ def test_closing_gives_every_rank_the_mean_model(comm, variant):
     torch.testing.assert_close(weights(model), mean, rtol=0, atol=1e-7)
 
 
-@pytest.mark.parametrize("variant", ["local:3 / gossip:ring,gamma=0.5", "local:2 / easgd"])
-def test_a_run_that_resumes_with_no_step_left_ends_with_the_mean_model(comm, variant):
+def resumed_with_no_step_left(variant, steps):
+    """Return the final model of a run, and that of a run which loads its last state and closes."""
     with distributed(first := network(), variant) as opt:
-        train(first, opt, 6)
+        train(first, opt, steps if opt.is_worker else 0)
         saved = deepcopy((first.state_dict(), opt.state_dict()))
     with distributed(second := network(), variant) as opt:
         second.load_state_dict(saved[0])
         opt.load_state_dict(saved[1])
+    return first, second
+
+
+@pytest.mark.parametrize(
+    "variant",
+    [
+        "local:3 / gossip:ring,gamma=0.5",
+        "local:2 / easgd",
+        "local:2 / easgd:servers=1",
+        "local:2 / ps:servers=1",
+        "local:4 / allreduce",  # these two are saved within a round
+        "local:4 / ps",
+    ],
+)
+def test_a_run_that_resumes_with_no_step_left_ends_with_the_mean_model(comm, variant):
+    first, second = resumed_with_no_step_left(variant, 6)
     assert replicas_are_equal(comm, second)
     torch.testing.assert_close(weights(second), weights(first), rtol=0, atol=1e-7)
+
+
+@pytest.mark.parametrize("variant", ["asp / ps", "ssp:1 / ps:servers=1"])
+def test_an_asynchronous_run_that_resumes_with_no_step_left_ends_with_one_model(comm, variant):
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "load_state_dict does not restore the updates")
+        _, second = resumed_with_no_step_left(variant, 6)
+    assert replicas_are_equal(comm, second)
+    assert not torch.equal(weights(second), weights(network()))
+
+
+@pytest.mark.parametrize("variant", ["local:2 / ps:servers=1", "local:2 / easgd:servers=1"])
+@pytest.mark.parametrize("steps", [0, 3])
+def test_a_dedicated_server_closes_with_the_weights_that_the_workers_have_loaded(variant, steps):
+    best = network()
+    nn.init.ones_(best[0].weight)
+    with distributed(model := network(), variant) as opt:
+        if opt.is_worker:
+            train(model, opt, steps)
+            model.load_state_dict(best.state_dict())
+    assert torch.equal(weights(model), weights(best))
 
 
 def test_states_of_different_steps_are_not_averaged_on_closing(comm):
