@@ -46,7 +46,7 @@ class Save:
     site: int = 0
     is_own: bool = False  # whether it held the worker's own weights, and not the common ones
     writers: frozenset[str] = frozenset()  # the libraries that wrote a file while it held those
-    wrote_common: bool = False  # whether it held the common weights, and a file was then written
+    is_result: bool = False  # whether it held the common weights, written or after a checkpoint
     is_reloaded: bool = False  # whether the script has loaded weights since, as to restore a backup
 
 
@@ -166,16 +166,23 @@ class CommonModel:
             is_replaced = self._views or state.pending_load or state.loads.counts
             is_own = differs and not is_replaced
             writers = self.last_save.writers if is_own and self.has_saved_own() else frozenset()
-            self.last_save = Save(steps, site, is_own, writers)
+            is_result = bool(self._views) and self._has_written_result()
+            self.last_save = Save(steps, site, is_own, writers, is_result)
             return is_own
         if site == self.last_save.site and self.last_save.step < steps:
             self.last_save = Save()
         return False
 
+    def _has_written_result(self) -> bool:
+        """Return whether the common model or a checkpoint was written since the last step."""
+        save = self.last_save
+        has_checkpoint = bool(save.writers) and self.step_of_optimizer_state == save.step
+        return save.step == self.exchange().steps and (save.is_result or has_checkpoint)
+
     def note_write(self, library: str) -> None:
         """Note a write by `library`. A state dict refers to the parameters as they are now."""
         if self._views:
-            self.last_save.wrote_common = not self.last_save.is_own
+            self.last_save.is_result = not self.last_save.is_own
         elif self.has_saved_own():
             self.last_save.writers |= {library}
 

@@ -39,7 +39,7 @@ class FinalSave(NamedTuple):
     step: int
     is_own: bool
     is_final: bool  # whether it held the worker's own weights after its last step, not as a backup
-    is_result: bool  # whether it wrote the common model after the last step
+    is_result: bool  # whether it exported the common model after the last step
     writers: frozenset[str]
     has_optimizer_state: bool
 
@@ -51,7 +51,7 @@ class FinalSave(NamedTuple):
         has_state = common.step_of_optimizer_state == save.step
         is_backup = save.is_reloaded and not save.writers
         is_final = common.has_saved_own() and not is_backup
-        is_result = save.wrote_common and save.step == session.exchange.steps
+        is_result = save.is_result and save.step == session.exchange.steps
         return cls(save.step, save.is_own, is_final, is_result, save.writers, has_state)
 
 
@@ -145,8 +145,8 @@ def report_save(session: DDPSession, own: FinalSave) -> str:
 def _loses_steps(saves: list[FinalSave]) -> bool:
     """Return whether the script has taken away one worker's own model as its result.
 
-    It has not if a worker's last save wrote the common model. If every worker has taken its own, it
-    has not if none wrote that, or if each wrote a checkpoint.
+    It has not if a worker's last save exported the common model. If every worker has taken its own,
+    it has not if none wrote that, or if each wrote a checkpoint.
     """
     if any(save.is_result for save in saves):
         return False

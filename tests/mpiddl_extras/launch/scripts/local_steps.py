@@ -303,6 +303,33 @@ def test_own_checkpoints_may_precede_an_export_of_the_common_model():
     same(WORLD.bcast(saved), values([model]))
 
 
+def test_an_export_after_own_checkpoints_may_have_any_format():
+    def script():
+        model = DDP(network())
+        steps(model, optimizer := adam(model), batches(3))
+        torch.save([model.state_dict(), optimizer.state_dict()], io.BytesIO())
+        dist.barrier()
+        return RANK == 0 and [one.clone() for one in model.state_dict().values()], model
+
+    exported, model = run(script, "local:2")
+    same(WORLD.bcast(exported), values([model]))
+
+
+def test_a_look_after_an_export_of_the_common_model_changes_nothing():
+    def script():
+        model = DDP(network())
+        steps(model, adam(model), batches(3))
+        saved_weights(model.state_dict())
+        dist.barrier()
+        saved = RANK == 0 and saved_weights(model.state_dict())
+        if RANK == 0:
+            model.state_dict()
+        return saved, model
+
+    saved, model = run(script, "local:2")
+    same(WORLD.bcast(saved), values([model]))
+
+
 def test_a_look_at_the_common_model_excuses_no_own_final_model():
     def script():
         model = DDP(network())
