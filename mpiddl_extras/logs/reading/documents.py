@@ -6,11 +6,11 @@ of the same rows. If several objects hold curves, the column `list` has their pa
 >>> from pathlib import Path
 >>> from mpiddl_extras.logs.reading.documents import json_rows
 >>> runs = {"config": {"layers": [8, 4]}, "sgd": {"loss": [2.5]}, "adam": {"loss": [1.5]}}
->>> list(json_rows(Path("runs.json"), runs, ()))
+>>> list(json_rows(Path("runs.json"), runs, {}))
 [{'list': 'sgd', 'epoch': 1, 'loss': 2.5}, {'list': 'adam', 'epoch': 1, 'loss': 1.5}]
 """
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from itertools import zip_longest
 from pathlib import Path
 from typing import Any
@@ -37,14 +37,16 @@ def flat(record: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]:
             yield name, "" if value is None else escaped(str(value)[:MAX_LENGTH])
 
 
-def json_rows(path: Path, document: Any, chosen: Collection[str]) -> Iterator[Any]:
-    """Yield the rows of a document's curves. `chosen` are the quantities' names from --column."""
+def json_rows(path: Path, document: Any, chosen: Mapping[str, str]) -> Iterator[Any]:
+    """Yield the rows of a document's curves. `chosen` has the names from --column, by role."""
+    step = chosen.get("step")
+
     # Seek the chosen names, then the known ones, and then any, for a refusal to offer.
-    keys = {*map(normalized, chosen)}
+    keys = {normalized(chosen[role]) for role in QUANTITIES if role in chosen}
     tests: list[NameTest] = [lambda name: normalized(name) in keys, _is_quantity, lambda _: True]
     columns = [*_names({"": document})] if isinstance(document, list) else []
     for is_wanted in tests:
-        holders = dict(_holders(document, "", is_wanted))
+        holders = dict(_holders(document, "", is_wanted, step))
         if holders or any(map(is_wanted, columns)):
             break
 
@@ -68,23 +70,25 @@ def _joined(place: str, name: object) -> str:
     return f"{place}/{name}" if place else str(name)
 
 
-def _holders(value: Any, place: str, is_wanted: NameTest) -> Iterator[tuple[str, Lists]]:
+def _holders(
+    value: Any, place: str, is_wanted: NameTest, step: str | None
+) -> Iterator[tuple[str, Lists]]:
     """Yield the path and the lists of each object with a wanted curve, but none within a loss's."""
-    if isinstance(value, list) and _are_runs(value, is_wanted):
+    if isinstance(value, list) and _are_runs(value, is_wanted, step):
         for number, run in enumerate(value, 1):
-            yield from _holders(run, _joined(place, number), is_wanted)
+            yield from _holders(run, _joined(place, number), is_wanted, step)
     elif isinstance(value, dict):
         lists = {
             name: rows
             for name, rows in value.items()
-            if isinstance(rows, list) and rows and not _are_runs(rows, is_wanted)
+            if isinstance(rows, list) and rows and not _are_runs(rows, is_wanted, step)
         }
         wanted = [*filter(is_wanted, _names(lists))]
         if wanted:
             yield place, lists
         if not any(map(_is_quantity, wanted)):
             for name in (name for name in value if name not in lists):
-                yield from _holders(value[name], _joined(place, name), is_wanted)
+                yield from _holders(value[name], _joined(place, name), is_wanted, step)
 
 
 def _records(rows: list[Any]) -> list[dict[str, Any]]:
@@ -100,10 +104,11 @@ def _names(lists: Lists) -> Iterator[str]:
         yield from (key for row in records for key, _ in flat(row)) if records else [name]
 
 
-def _are_runs(rows: list[Any], is_wanted: NameTest) -> bool:
+def _are_runs(rows: list[Any], is_wanted: NameTest, step: str | None) -> bool:
     """Whether records hold curves that are longer than their list, and have no rising counter.
 
-    Beside a record's own loss, that of its batches is no curve.
+    `step` is the counter that the user has chosen. Beside a record's own loss, that of its batches
+    is no curve. Beside curves with their own steps, a float such as the final epoch is no counter.
     """
     records = _records(rows)
     numbers = (key for row in records for key, value in row.items() if isinstance(value, float))
@@ -112,11 +117,14 @@ def _are_runs(rows: list[Any], is_wanted: NameTest) -> bool:
     def is_curve(name: str) -> bool:
         return is_wanted(name) and not (has_loss and "batch" in name.lower())
 
-    for name in filter(is_counter, records[0] if len(records) > 1 else ()):
+    holders = [lists for record in records for _, lists in _holders(record, "", is_curve, step)]
+    has_steps = any(role_of(name) == "step" for lists in holders for name in _names(lists))
+    kinds = (int, float) if has_loss and not has_steps else int
+    for name in records[0] if len(records) > 1 else ():
         counts: list[Any] = [record.get(name) for record in records]
-        if all(isinstance(x, int) for x in counts) and counts[0] < counts[-1]:
+        is_count = is_counter(name) or (step and normalized(name) == normalized(step))
+        if is_count and all(isinstance(x, kinds) for x in counts) and counts[0] < counts[-1]:
             return False
-    holders = (lists for record in records for _, lists in _holders(record, "", is_curve))
     return any(len(curve) > len(rows) for lists in holders for curve in lists.values())
 
 

@@ -160,8 +160,7 @@ def parse_log(
 
     # The first reading that fits counts: JSON, named values in lines, a plain table, and fields.
     notices: list[str] = []
-    chosen = [overrides[role] for role in QUANTITIES if role in overrides]
-    table = _table(path, _json_records(path, text, chosen, notices), overrides, notices)
+    table = _table(path, _json_records(path, text, overrides, notices), overrides, notices)
     if table.lines:
         parsed = ParsedLog(_pivot(table, overrides), overrides)
         return _with_unread(parsed, text, {}) if notices else parsed
@@ -423,7 +422,9 @@ def _named(pairs: Iterable[tuple[str, Any]]) -> dict[str, Any]:
     return record
 
 
-def _json_records(path: Path, text: str, chosen: list[str], notices: list[str]) -> Iterator[Record]:
+def _json_records(
+    path: Path, text: str, overrides: Mapping[str, str], notices: list[str]
+) -> Iterator[Record]:
     """Yield the records of a JSON document or of JSON lines; none if the text is neither."""
     if not _is_json(text):
         return
@@ -433,7 +434,7 @@ def _json_records(path: Path, text: str, chosen: list[str], notices: list[str]) 
 
     decode = json.JSONDecoder(object_pairs_hook=_named).decode
     try:
-        rows = json_rows(path, decode(text), chosen)
+        rows = json_rows(path, decode(text), overrides)
     except (ValueError, RecursionError) as error:
         # The text is not one document, so read it as one for each line.
         parsed = 0

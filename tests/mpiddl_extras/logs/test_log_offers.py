@@ -84,6 +84,7 @@ def test_a_byte_of_a_code_page_joins_no_number(tmp_path, line):
         [{"loss": 0.6, "step": HISTORY["step"], "losses": HISTORY["loss"]}],
         [record | {"batch_losses": [9] * 50} for record in RECORDS],
         [{"step": 1.0 * step, "loss": loss, "batch_losses": [9] * 50} for step, loss in CURVE],
+        [{"step": 1.0 * step, "loss": loss, "losses": [9] * 50} for step, loss in CURVE],
         [{"metrics": record, "weights": [0.5] * 50} for record in RECORDS],
         [{"lr": 0.1, "classes": [*range(50)]}, *RECORDS],
         [*RECORDS, {"per_class_accuracy": [0.9] * 50}],
@@ -93,8 +94,9 @@ def test_a_nested_curve_is_read(read, document):
     assert points(read(json.dumps(document))) == [CURVE]
 
 
-def test_records_with_long_lists_may_have_any_counter(tmp_path):
-    records = [{"t": step, "loss": loss, "batch_losses": [9] * 50} for step, loss in CURVE]
+@pytest.mark.parametrize("name", ["batch_losses", "client_losses"])
+def test_records_with_long_lists_may_have_any_counter(tmp_path, name):
+    records = [{"t": step, "loss": loss, name: [9] * 50} for step, loss in CURVE]
     (tmp_path / "log.json").write_text(json.dumps(records))
     assert points(read_log([tmp_path / "log.json"], {"step": "t"})) == [CURVE]
 
