@@ -694,11 +694,16 @@ class ModelExchange(Session):
             yield from show_mean(comm, trained, range(self.workers), 0, never_undone)
 
     def _copy_to_servers(self) -> Task[None]:
-        """Give the dedicated servers rank 0's weights, with any that no round has sent them."""
+        """Give the dedicated servers rank 0's weights, if it has any that no round has sent."""
+        comm = self._uncounted_comm
+        checksums = yield from run_on_all_ranks(comm, self.training_state.weights_checksum)
+        if set(checksums[self.workers :]) == {checksums[0]}:
+            return
+
         weights = self.flat.zeros()
         views = self.flat.views(weights)
         self.flat.copy_to(views)
-        yield from balanced_broadcast(self._uncounted_comm, weights, root=0)
+        yield from balanced_broadcast(comm, weights, root=0)
         if not self.is_worker:
             self.flat.update_from(views)
 
