@@ -2,7 +2,9 @@
 
 Idea    The first worker that is due announces that it is ready, and the others follow after their
         current step. If one does not come in time, the others withdraw and train on. They try again
-        once they have heard from it, with twice the patience, so a pause delays them only once.
+        after their next step, since it may have waited for them in a collective of the script.
+        If that fails too, they try again only once they have heard from it, with twice the
+        patience. So a pause delays them only twice.
 Safety  A withdrawal may cross the last announcement, so a worker that finds all ready says so,
         with the withdrawals that it knows of. It stops for the save once all have said the same.
 Cost    per save, each worker waits for the rest of the slowest worker's current step
@@ -16,6 +18,7 @@ from mpiddl.runtime.coordinator import PASSIVE, SAVE, Coordinator
 from mpiddl.variant import Variant
 
 PATIENCE = 0.25  # seconds of the first attempt; longer than most steps, and a small loss per pause
+TRIES = 2  # with the same patience, in adjacent steps
 
 
 def keeps_own_pace(variant: Variant) -> bool:
@@ -48,7 +51,8 @@ class Gathering:
 
         # Patience differs by rank, or two workers of two trainers could always miss each other.
         comm = self.core.comm
-        deadline = comm.now() + PATIENCE * 2**self.timeouts * (1 + comm.rank / comm.size)
+        patience = PATIENCE * 2 ** (self.timeouts // TRIES)
+        deadline = comm.now() + patience * (1 + comm.rank / comm.size)
         self.coordinator.announce("ready", self.core.clock)
         yield lambda: not self._missing() or self._is_blocked() or comm.now() > deadline
 
@@ -57,8 +61,9 @@ class Gathering:
             self.coordinator.announce("agreed", known)
             yield lambda: self._all_agree() or self._has_begun() or self.withdrawals != known
         elif not self._is_blocked():
-            self.absent = self._missing()
             self.timeouts += 1
+            if self.timeouts % TRIES == 0:
+                self.absent = self._missing()
 
         if self._all_agree() or self._has_begun():
             return True

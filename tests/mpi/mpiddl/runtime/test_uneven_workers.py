@@ -14,7 +14,7 @@ import mpiddl
 from mpiddl.errors import Diverged, PeerFailed
 from mpiddl.runtime import gathering, shutdown
 from mpiddl.runtime.session import Session
-from tests.absences import CASES, STEP_SIZE, TOLERANCE, assert_at_minimum, steps_of
+from tests.absences import CASES, STEP_SIZE, TOLERANCE, assert_at_minimum, steps_of, wait
 from tests.launcher import HANG
 
 pytestmark = [pytest.mark.mpi(min_size=3), pytest.mark.enough(3)]
@@ -69,6 +69,31 @@ def test_a_save_that_was_put_off_is_made_when_the_worker_returns(workers, folder
     with trainer_for(variant) as resumed:
         resumed.load(folder)
     assert resumed.steps == trainer.steps if resumed.rank else resumed.steps <= 3
+
+
+@pytest.mark.parametrize("variant", ["asp / gossip:ring"])
+def test_a_worker_that_the_others_awaited_in_a_barrier_tries_again_in_its_next_step(
+    workers, folder, variant, monkeypatch
+):
+    """Otherwise, workers that meet in every step would take turns to wait in vain."""
+    monkeypatch.setattr(gathering, "PATIENCE", 0.001)
+    with trainer_for(variant) as trainer:
+        if trainer.rank == 0:
+            trainer.step(trainer.params)
+            trainer.autosave(folder, every=1)
+        wait(workers.Ibarrier())
+
+        monkeypatch.setattr(gathering, "PATIENCE", HANG)
+        trainer.step(trainer.params)
+        if trainer.rank == 0:
+            trainer.autosave(folder, every=1)
+            assert mpiddl.has_checkpoint(folder)
+        else:
+            seen = trainer._gathering
+            while not (seen.withdrawals[0] and 0 in seen.ready):  # so that rank 0 comes first
+                trainer.progress()
+                time.sleep(1e-4)
+            trainer.autosave(folder, every=1)
 
 
 def test_a_signal_does_not_make_a_slow_worker_catch_up(comm, folder):
