@@ -117,15 +117,44 @@ def _are_runs(rows: list[Any], is_wanted: NameTest, step: str | None) -> bool:
     def is_curve(name: str) -> bool:
         return is_wanted(name) and not (has_loss and "batch" in name.lower())
 
-    holders = [lists for record in records for _, lists in _holders(record, "", is_curve, step)]
+    def is_count(name: str) -> bool:
+        return is_counter(name) or (step is not None and normalized(name) == normalized(step))
+
+    held = [[lists for _, lists in _holders(record, "", is_curve, step)] for record in records]
+    holders = [lists for own in held for lists in own]
     has_steps = any(role_of(name) == "step" for lists in holders for name in _names(lists))
     kinds = (int, float) if has_loss and not has_steps else int
-    for name in records[0] if len(records) > 1 else ():
+    for name in filter(is_count, records[0] if len(records) > 1 else ()):
         counts: list[Any] = [record.get(name) for record in records]
-        is_count = is_counter(name) or (step and normalized(name) == normalized(step))
-        if is_count and all(isinstance(x, kinds) for x in counts) and counts[0] < counts[-1]:
+        rises = all(isinstance(x, kinds) for x in counts) and counts[0] < counts[-1]
+        if rises and not _are_lengths(counts, held, is_count):
             return False
     return any(len(curve) > len(rows) for lists in holders for curve in lists.values())
+
+
+def _are_lengths(counts: list[float], held: list[list[Lists]], is_count: NameTest) -> bool:
+    """Whether each record holds a curve that starts anew, and ends within a fifth of its count.
+
+    The counts then give the lengths of separate runs, and are not the steps of one.
+    """
+    return all(
+        any(
+            first <= counts[0] and 4 * count <= 5 * last <= 6 * count
+            for lists in own
+            for first, last in _spans(lists, is_count)
+        )
+        for count, own in zip(counts, held, strict=True)
+    )
+
+
+def _spans(lists: Lists, is_count: NameTest) -> Iterator[tuple[float, float]]:
+    """Yield the first and the last value of each counter in the lists, and of their positions."""
+    for name, rows in lists.items():
+        yield 1, len(rows)
+        first, last = (row if isinstance(row, dict) else {name: row} for row in (rows[0], rows[-1]))
+        for key in filter(is_count, first):
+            if isinstance(first[key], int | float) and isinstance(last.get(key), int | float):
+                yield first[key], last[key]
 
 
 def _consume(rows: list[Any]) -> Iterator[Any]:

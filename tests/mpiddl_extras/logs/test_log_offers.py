@@ -117,3 +117,49 @@ def test_one_of_several_nested_curves_is_offered(tmp_path, document):
     with pytest.raises(InputError):
         read_log([tmp_path / "log.json"])
     assert [CURVE] in readings(tmp_path / "log.json")
+
+
+def history(form, counter, points):
+    if form == "records":
+        return [{counter: step, "loss": loss} for step, loss in points]
+    losses = {"loss": [loss for _, loss in points]}
+    return losses if form == "values" else losses | {counter: [step for step, _ in points]}
+
+
+@pytest.mark.parametrize(
+    ("form", "counter", "total", "kind", "spacing"),
+    [
+        ("records", "epoch", "epoch", float, 1),
+        ("records", "epoch", "epoch", int, 1),
+        ("records", "round", "rounds", int, 1),
+        ("records", "step", "global_step", int, 7),
+        ("records", "t", "t", int, 7),
+        ("columns", "step", "steps", int, 7),
+        ("values", "epoch", "epoch", int, 1),
+    ],
+)
+def test_the_lengths_of_runs_are_not_the_steps_of_a_curve(
+    tmp_path, form, counter, total, kind, spacing
+):
+    runs, curves = [], []
+    for length in (50, 100, 150):
+        curves.append([(step, length / step) for step in range(spacing, length + 1, spacing)])
+        summary = {total: kind(length), "train_loss": 1 / length}
+        runs.append(summary | {"history": history(form, counter, curves[-1])})
+    (tmp_path / "log.json").write_text(json.dumps(runs))
+
+    columns = {"step": "t"} if counter == "t" else {}
+    with pytest.raises(InputError, match="--where"):
+        read_log([tmp_path / "log.json"], columns)
+    assert [curves[1]] in readings(tmp_path / "log.json", columns)
+
+
+@pytest.mark.parametrize("form", ["records", "columns", "values"])
+@pytest.mark.parametrize("counts_anew", [False, True])
+def test_records_may_hold_the_losses_since_the_last_one(read, form, counts_anew):
+    records = []
+    for record in RECORDS:
+        first = 1 if counts_anew else record["step"] - 59
+        window = [(step, 9.0) for step in range(first, first + 60)]
+        records.append(record | {"history": history(form, "step", window)})
+    assert points(read(json.dumps(records))) == [CURVE]
