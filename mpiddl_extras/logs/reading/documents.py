@@ -11,7 +11,7 @@ of the same rows. If several objects hold curves, the column `list` has their pa
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from itertools import zip_longest
+from itertools import pairwise, zip_longest
 from pathlib import Path
 from typing import Any
 
@@ -133,28 +133,29 @@ def _are_runs(rows: list[Any], is_wanted: NameTest, step: str | None) -> bool:
 
 
 def _are_lengths(counts: list[float], held: list[list[Lists]], is_count: NameTest) -> bool:
-    """Whether each record holds a curve that starts anew, and ends within a fifth of its count.
+    """Whether each record's curve starts anew, and is longer where its count is larger.
 
-    The counts then give the lengths of separate runs, and are not the steps of one.
+    The counts then give the lengths of separate runs, in any unit, and are not the steps of one.
     """
-    return all(
-        any(
-            first <= counts[0] and 4 * count <= 5 * last <= 6 * count
-            for lists in own
-            for first, last in _spans(lists, is_count)
-        )
-        for count, own in zip(counts, held, strict=True)
+    if not all(held):
+        return False
+    starts, ends = zip(*(_span(own[0], is_count) for own in held), strict=True)
+    grow_alike = all(
+        (end < next_end) == (count < next_count)
+        for (count, end), (next_count, next_end) in pairwise(zip(counts, ends, strict=True))
     )
+    return grow_alike and bool(max(starts) < min(ends))
 
 
-def _spans(lists: Lists, is_count: NameTest) -> Iterator[tuple[float, float]]:
-    """Yield the first and the last value of each counter in the lists, and of their positions."""
+def _span(lists: Lists, is_count: NameTest) -> tuple[float, float]:
+    """Return the first and the last value of a rising counter, or else of the lists' positions."""
     for name, rows in lists.items():
-        yield 1, len(rows)
         first, last = (row if isinstance(row, dict) else {name: row} for row in (rows[0], rows[-1]))
         for key in filter(is_count, first):
-            if isinstance(first[key], int | float) and isinstance(last.get(key), int | float):
-                yield first[key], last[key]
+            start, end = first[key], last.get(key)
+            if isinstance(start, int | float) and isinstance(end, int | float) and start < end:
+                return start, end
+    return 1, max(map(len, lists.values()))
 
 
 def _consume(rows: list[Any]) -> Iterator[Any]:

@@ -163,3 +163,16 @@ def test_records_may_hold_the_losses_since_the_last_one(read, form, counts_anew)
         window = [(step, 9.0) for step in range(first, first + 60)]
         records.append(record | {"history": history(form, "step", window)})
     assert points(read(json.dumps(records))) == [CURVE]
+
+
+@pytest.mark.parametrize("form", ["records", "columns", "values"])
+def test_runs_may_give_their_lengths_in_another_unit(tmp_path, form):
+    runs, curves = [], []
+    for epochs in (1, 2, 3):
+        curves.append([(step, epochs / step) for step in range(1, 50 * epochs + 1)])
+        runs.append({"epoch": epochs, "loss": 0.02, "history": history(form, "step", curves[-1])})
+    (tmp_path / "log.json").write_text(json.dumps(runs))
+
+    with pytest.raises(InputError, match="--where"):
+        read_log([tmp_path / "log.json"])
+    assert [curves[1]] in readings(tmp_path / "log.json")
